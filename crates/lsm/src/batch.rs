@@ -606,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_of_one_store() {
+    fn batch_rejects_keyspaces_of_a_second_store() {
         let mut batch = Batch::new();
         batch.put(A, b"k", b"v").unwrap();
         batch.put(B, b"k", b"v").unwrap();
@@ -622,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_entries_leave_the_batch_as_it_was() {
+    fn rejected_entries_leave_the_batch_unchanged() {
         let mut batch = Batch::new();
         assert!(batch.put(A, &vec![0; MAX_KEY_LEN + 1], b"").is_err());
         assert!(batch.put(A, b"", &vec![0; MAX_VALUE_LEN + 1]).is_err());

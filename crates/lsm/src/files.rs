@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back_and_foreign_names_are_not_ours() {
+    fn file_names_round_trip_and_foreign_names_are_not_recognized() {
         let parse = |path: PathBuf| FileKind::parse(path.to_str().unwrap());
         let number = FileNumber::new(1_234_567);
         let here = Path::new("");

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_listed_until_its_last_holder_goes() {
+    fn snapshot_is_listed_until_its_last_handle_is_dropped() {
         let list = Arc::new(SnapshotList::default());
         let five = list.take(|| SeqNo::new(5));
         let three = list.take(|| SeqNo::new(3));

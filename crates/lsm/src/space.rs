@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_large_disk_everything_is_as_configured() {
+    fn large_disk_uses_the_configured_sizes() {
         let options = Options::new("");
         for capacity in [u64::MAX, 1 << 40, 64 << 30] {
             let allowance = allowance(capacity);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_small_disk_all_parts_together_leave_most_of_it_to_data() {
+    fn small_disk_leaves_most_of_its_space_for_data() {
         let options = Options::new("");
         for capacity in [48 << 20, 160 << 20, 1200 << 20, 16 << 30] {
             let allowance = allowance(capacity);

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn several_memtables_become_one_run_without_what_nobody_sees() {
+    fn flush_merges_memtables_and_drops_invisible_entries() {
         let older = memtable(&[
             ("a", 1, Kind::Put, b"v"),
             ("b", 2, Kind::Put, b"v"),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_sees_stays() {
+    fn flush_keeps_the_versions_that_snapshots_need() {
         let changes: Vec<_> = (1..=6)
             .map(|seq| ("a", seq, Kind::Put, &b"v"[..]))
             .collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A block that says which key it belongs to, and counts how many of its kind are alive.
+/// A block that records its key, and decrements a shared count of live blocks when dropped.
 struct Block {
     key: CacheKey,
     alive: Option<Arc<std::sync::atomic::AtomicIsize>>,
@@ -31,7 +31,7 @@ fn insert(cache: &Cache, key: CacheKey, charge: usize, priority: Priority) {
     cache.insert(key, Arc::new(Block { key, alive: None }), charge, priority);
 }
 
-/// Whether the block is there; if so it is the right one (`cache-2`).
+/// Returns whether the key is cached, and checks that a cached block belongs to it (`cache-2`).
 fn holds(cache: &Cache, key: CacheKey) -> bool {
     let found = cache.get(key);
     assert!(found.as_ref().is_none_or(|block| block.key == key));
@@ -47,7 +47,7 @@ mod alone {
     use super::*;
 
     #[test]
-    fn a_full_cache_takes_all_metadata_and_some_of_the_rest() {
+    fn full_cache_admits_all_metadata_and_a_fraction_of_other_blocks() {
         for (priority, taken_when_full) in Priority::ALL.into_iter().zip([16, 4, 2]) {
             let cache = Cache::new(TABLE + 16 * 1024);
             let is_taken = |key| {
@@ -96,7 +96,7 @@ mod alone {
 
         #[test]
         #[ignore = "slow"]
-        fn holds_the_bound_and_nothing_but_what_was_inserted_cache_1_cache_2(
+        fn cache_stays_within_capacity_and_returns_only_inserted_blocks_cache_1_cache_2(
             ops in prop::collection::vec(op(), 1..if cfg!(miri) { 40 } else { 3000 }),
         ) {
             let cache = Cache::new(4 * TABLE);
@@ -122,7 +122,7 @@ mod alone {
                 let tables = cache.tables() * TABLE;
                 prop_assert!(cache.used() <= cache.capacity().max(tables));
             }
-            // Emptied, it has nothing charged any more but its tables.
+            // An empty cache is charged only for its hash tables.
             cache.set_capacity(0);
             prop_assert!(inserted.keys().all(|&offset| !holds(&cache, block_key(offset))));
             prop_assert_eq!(cache.used(), cache.tables() * TABLE);
@@ -130,7 +130,7 @@ mod alone {
     }
 
     #[test]
-    fn grows_by_a_table_at_a_time_and_keeps_everything_while_there_is_room() {
+    fn cache_grows_by_hash_tables_and_evicts_nothing_below_capacity() {
         let cache = Cache::new(usize::MAX / 2);
         let count = if cfg!(miri) { 100 } else { 20_000 };
         for n in 0..count {
@@ -148,7 +148,7 @@ mod alone {
     }
 
     #[test]
-    fn what_is_read_stays_and_what_is_not_goes() {
+    fn eviction_keeps_recently_read_blocks() {
         let cache = Cache::new(TABLE + 10 * 1600);
         for n in 0..10 {
             insert(&cache, key(1, n), 1600, Priority::Data);
@@ -163,7 +163,7 @@ mod alone {
     }
 
     #[test]
-    fn scans_push_out_neither_metadata_nor_blocks_in_use() {
+    fn scans_evict_neither_metadata_nor_blocks_in_use() {
         let cache = Cache::new(TABLE + 10 * 1600);
         for n in 0..3 {
             insert(&cache, key(1, n), 1600, Priority::Metadata);
@@ -177,7 +177,7 @@ mod alone {
     }
 
     #[test]
-    fn metadata_outlives_data_that_nobody_reads() {
+    fn metadata_outlives_unread_data_blocks() {
         let cache = Cache::new(TABLE + 10 * 1600);
         insert(&cache, key(1, 0), 1600, Priority::Metadata);
         insert(&cache, key(2, 0), 1600, Priority::Data);
@@ -188,7 +188,7 @@ mod alone {
     }
 
     #[test]
-    fn blocks_of_a_removed_file_go_first() {
+    fn blocks_of_a_removed_file_are_evicted_first() {
         let cache = Cache::new(TABLE + 10 * 1600);
         for n in 0..5 {
             insert(&cache, key(1, n), 1600, Priority::Metadata);
@@ -204,7 +204,7 @@ mod alone {
     }
 
     #[test]
-    fn what_finds_no_room_is_not_kept() {
+    fn block_larger_than_the_capacity_is_rejected() {
         let cache = Cache::new(TABLE + 1000);
         insert(&cache, key(1, 0), 500, Priority::Data);
         insert(&cache, key(1, 1), 2000, Priority::Metadata);
@@ -219,7 +219,7 @@ mod alone {
     }
 
     #[test]
-    fn the_first_of_two_insertions_stays() {
+    fn second_insert_of_a_key_keeps_the_first_block() {
         let cache = Cache::new(1 << 20);
         insert(&cache, key(1, 0), 500, Priority::Data);
         let first = cache.get(key(1, 0)).unwrap();
@@ -230,7 +230,7 @@ mod alone {
     }
 
     #[test]
-    fn gives_way_to_reservations_budget_2() {
+    fn cache_shrinks_for_memory_reservations_budget_2() {
         let cache = Cache::new(0);
         let budget = crate::memory::budget::MemoryBudget::new(8 << 20, Arc::clone(&cache) as _);
         for n in 0..if cfg!(miri) { 20 } else { 2000 } {
@@ -255,7 +255,7 @@ mod threads {
     const ROUNDS: u64 = if cfg!(miri) { 40 } else { 50_000 };
 
     #[test]
-    fn get_insert_evict_split_and_shrink_at_once_and_leak_nothing() {
+    fn concurrent_gets_inserts_splits_and_resizes_leak_no_blocks() {
         let alive = Arc::new(AtomicIsize::new(0));
         let cache = Cache::new(8 * TABLE);
         std::thread::scope(|scope| {
@@ -298,14 +298,15 @@ mod threads {
     }
 }
 
-/// Every interleaving that the checker finds: `RUSTFLAGS='--cfg shuttle' cargo test shuttle`.
+/// Explores thread interleavings with Shuttle: `RUSTFLAGS='--cfg shuttle' cargo test shuttle`.
 #[cfg(shuttle)]
 mod shuttle_schedules {
     use shuttle::thread;
 
     use super::*;
 
-    /// Two readers of the keys that a writer inserts into a cache with room for two.
+    /// Three threads read the same keys from a cache with space for two blocks. Two of the threads
+    /// insert the keys that they miss.
     fn read_while_evicting() {
         let alive = Arc::new(std::sync::atomic::AtomicIsize::new(0));
         let cache = Cache::new(TABLE + 200);
@@ -332,7 +333,7 @@ mod shuttle_schedules {
         assert_eq!(alive.load(std::sync::atomic::Ordering::Relaxed), 0);
     }
 
-    /// A reader of an entry that is removed and comes back.
+    /// One thread reads an entry while another removes it and inserts it again.
     fn read_while_removing() {
         let cache = Cache::new(1 << 30);
         insert(&cache, key(1, 0), 100, Priority::Data);
@@ -345,7 +346,7 @@ mod shuttle_schedules {
         assert!(holds(&cache, key(1, 0)) && holds(&cache, key(1, 1)));
     }
 
-    /// Two writers that both find the shard crowded.
+    /// Two writers both find that the shard needs a split.
     fn split_at_once() {
         let cache = Cache::new(1 << 30);
         for n in 0..10 {
@@ -365,7 +366,7 @@ mod shuttle_schedules {
         assert!((0..4).all(|n| holds(&cache, key(2, n)) && holds(&cache, key(3, n))));
     }
 
-    /// Two writers that both find the shard crowded, and a capacity that shrinks meanwhile.
+    /// Two writers both find that the shard needs a split, while the capacity shrinks.
     fn split_while_shrinking() {
         let cache = Cache::new(1 << 30);
         for n in 0..10 {

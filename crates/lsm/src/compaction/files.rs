@@ -127,7 +127,7 @@ mod tests {
     use crate::sstable::TableOwner;
     use crate::util::rate_limiter::IoPriority;
 
-    /// A hundred puts, a delete, and a range delete that reaches beyond them all.
+    /// Returns a memtable with 100 puts, a delete, and a range delete that ends after the last key.
     fn memtable() -> Arc<Memtable> {
         let memtable = Memtable::new();
         for n in 1..=100 {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_as_the_compaction_says() {
+    fn table_files_match_the_in_memory_model() {
         let disk = Arc::new(FaultyDisk::new(1));
         let made = flush(table_files(&disk)).unwrap().unwrap().tables;
         let modelled = flush(Shelf::default().maker()).unwrap().unwrap().tables;

@@ -18,7 +18,7 @@ fn one_segment_is_prepared_at_a_time() {
     });
     let db = db.unwrap();
     assert_eq!(db.statistics().log_segments, 1);
-    // Slow enough for all to come while the first is at it.
+    // Delay each sync, so that all threads arrive while the first is still preparing a segment.
     let slow = Delay {
         on: Class::Only(Operation::Sync),
         suffix: "",
@@ -40,7 +40,7 @@ fn one_segment_is_prepared_at_a_time() {
 }
 
 #[test]
-fn the_picture_counts_what_is_in_memory_and_what_the_log_takes() {
+fn statistics_report_memtable_entries_and_log_file_sizes() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(Options {
         threads: 0,

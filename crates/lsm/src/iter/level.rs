@@ -229,7 +229,7 @@ mod tests {
     proptest! {
         #[test]
         #[ignore = "slow"]
-        fn walks_as_one_table(
+        fn level_cursor_matches_a_single_sorted_list(
             entries in any_entries(0..80),
             table_len in 1..12_usize,
             steps in proptest::collection::vec(any::<Step>(), 0..120),
@@ -239,7 +239,7 @@ mod tests {
         }
     }
 
-    /// Ten tables of ten keys, `0000` to `0099`; key `n` was changed at `n + 1`.
+    /// Returns ten tables of ten keys, `0000` to `0099`. Key `n` has sequence number `n + 1`.
     fn ten_tables() -> (TestRun, LevelCursor<TestRun>) {
         let entry = |n: u64| Entry {
             user: format!("{n:04}").into_bytes(),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn older_tables_are_passed_over_unopened() {
+    fn skip_older_does_not_open_the_skipped_tables() {
         let (run, mut cursor) = ten_tables();
         cursor.seek(first_of(b"0015")).unwrap();
         cursor
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn no_entry_as_new_is_passed_over() {
+    fn skip_older_stops_at_a_table_with_newer_entries() {
         let (_, mut cursor) = ten_tables();
         cursor.seek(first_of(b"0015")).unwrap();
         cursor

@@ -220,7 +220,7 @@ mod tests {
     use super::*;
     use crate::iter::testing::{Entry, Step, VecCursor, any_entries, check_walk};
 
-    /// Deals entries out to children; some lie in two of them.
+    /// Distributes entries over the children. Some entries go to two children.
     fn deal(entries: &[(Entry, usize, bool)], children: usize) -> Vec<Vec<Entry>> {
         let mut dealt = vec![Vec::new(); children];
         for (entry, child, twice) in entries {
@@ -235,7 +235,7 @@ mod tests {
     proptest! {
         #[test]
         #[ignore = "slow"]
-        fn walks_as_one_sorted_list(
+        fn merge_cursor_matches_a_single_sorted_list(
             entries in any_entries(0..80),
             places in proptest::collection::vec((0..7_usize, prop::bool::weighted(0.1)), 80),
             children in 1..7_usize,
@@ -250,7 +250,7 @@ mod tests {
         }
 
         #[test]
-        fn a_child_that_fails_is_never_left_out(
+        fn failure_of_a_child_cursor_is_never_ignored(
             entries in any_entries(1..40),
             children in 1..5_usize,
             fail_at in 0..60_u32,
@@ -262,8 +262,8 @@ mod tests {
             whole.sort();
             let mut cursors: Vec<_> = dealt.into_iter().map(VecCursor::new).collect();
             cursors[0].fail_at_move(fail_at);
-            // `check_walk` demands that a failed move leaves the cursor not valid, and starts both
-            // anew at the next seek.
+            // `check_walk` requires that a failed move invalidates the cursor. It compares both
+            // cursors again from the next seek on.
             check_walk(MergeCursor::new(cursors), VecCursor::new(whole), &steps)?;
         }
     }

@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_go_from_where_it_stands_or_through_all() {
+    fn entries_start_at_the_current_position_or_cover_the_whole_range() {
         assert_eq!(keys(iter(None).entries()), "1234");
         assert_eq!(keys(iter(None).entries_back()), "4321");
         let at_three = || {

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn any_one_changed_byte_leaves_the_manifest_known() {
+    fn manifest_number_survives_any_single_corrupt_byte() {
         let number = FileNumber::new(1_234_567);
         let content = line(FORMAT_VERSION, number).repeat(2).into_bytes();
         let whole = Current {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_file_is_corrupt_or_names_the_same_manifest() {
+    fn truncated_file_is_corrupt() {
         let content = line(FORMAT_VERSION, FileNumber::new(7)).repeat(2);
         for cut in 0..content.len() {
             let error = read(&content.as_bytes()[..cut]).unwrap_err();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn other_formats_and_two_opinions_are_refused() {
+    fn newer_format_and_conflicting_copies_are_rejected() {
         let seven = FileNumber::new(7);
         let newer = line(DIRECT_FORMAT + 1, seven).repeat(2);
         assert!(matches!(

@@ -641,7 +641,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_edit_is_malformed(edit in any_edit(), at in any::<prop::sample::Index>()) {
+        fn truncated_edit_is_malformed(edit in any_edit(), at in any::<prop::sample::Index>()) {
             let bytes = encode(&[edit]);
             let cut = 1 + at.index(bytes.len() - 1);
             prop_assert_eq!(Edit::decode_all(&bytes[..cut]).err(), Some(MalformedEdit));
@@ -656,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_format_does_not_allow_is_malformed() {
+    fn edits_that_violate_the_format_are_malformed() {
         let table = |meta| {
             encode(&[Edit::AddTable {
                 keyspace: KeyspaceNumber(1),

@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_keyspace_takes_its_tables_along_and_its_id_is_not_used_again() {
+    fn dropping_a_keyspace_removes_its_tables_and_its_id_is_not_reused() {
         let edits = [create(A, "a"), add(A, 0, 7), Edit::DropKeyspace { id: A }];
         let state = state(&edits);
         assert!(state.keyspaces.is_empty());
@@ -482,7 +482,7 @@ mod tests {
         assert_eq!(copy.apply(&create(A, "a")), Err(InvalidEdit::KeyspaceTwice));
     }
 
-    /// An older release changes tables like this.
+    /// An older release adds and removes tables without writing a history edit.
     #[test]
     fn since_5_table_change_without_a_history_clears_it() {
         let history = Edit::History {
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_made_again_from_its_edits() {
+    fn state_is_rebuilt_from_its_edits() {
         let state = state(&[
             Edit::Identity(5),
             create(A, "a"),
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_is_made_once_and_none_kept_of_obsolete_logs() {
+    fn duplicate_seal_is_rejected_and_seal_of_obsolete_logs_is_not_kept() {
         let again = state(&[seal(5, 100, 8)]).apply(&seal(5, 100, 8));
         assert_eq!(again, Err(InvalidEdit::Seal));
         assert!(state(&[min_log(8), seal(5, 100, 8)]).seals.is_empty());

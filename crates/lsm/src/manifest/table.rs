@@ -168,7 +168,7 @@ mod tests {
     use crate::manifest::testing::meta;
 
     #[test]
-    fn a_file_goes_with_the_last_user_of_an_obsolete_table() {
+    fn obsolete_table_is_queued_for_deletion_when_its_last_reference_is_dropped() {
         let files = Arc::new(ObsoleteFiles::default());
         let table = |number| {
             let meta = meta(number, [b"a", b"b"], [1, 2]);

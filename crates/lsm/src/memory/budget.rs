@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cache_gets_what_is_not_reserved_budget_1() {
+    fn cache_gets_the_unreserved_memory_budget_1() {
         let cache = Arc::new(Capacity::default());
         let capacity = || cache.0.load(Relaxed);
         let budget = MemoryBudget::new(1600, Arc::clone(&cache) as Arc<dyn Resizable>);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn allocations_take_more_than_was_asked_for() {
+    fn allocated_len_includes_the_allocator_overhead() {
         for len in [1, 24, 25, 1000, 4096, 0x1_ffff, 0x2_0000, 1 << 20] {
             let taken = allocated_len(len);
             assert!(taken >= len + 8 && taken <= len + 4112, "{len}: {taken}");

@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_stays_as_it_is_while_the_rest_is_given_back_heap_1() {
+    fn releasing_free_memory_preserves_live_buffers_heap_1() {
         #[derive(Clone, Copy, Debug, PartialEq)]
         #[repr(align(64))]
         struct Line(usize);
@@ -330,13 +330,13 @@ mod tests {
 
     #[test]
     #[cfg(not(miri))] // Regions are never freed, which Miri reports as a leak.
-    fn a_thread_gets_what_another_has_given_up_heap_2() {
+    fn memory_freed_by_one_thread_is_reused_by_another_heap_2() {
         let heap = Heap::new();
         let layout = Layout::new::<[u8; 4200]>();
         let fill_and_empty = || {
             let pieces: Vec<_> = (0..3000).map(|_| heap.take(layout)).collect();
             for allocation in pieces {
-                // SAFETY: it was taken so.
+                // SAFETY: this heap allocated the block with the same size and alignment.
                 unsafe { lock(&heap.0).free(allocation.unwrap().as_ptr(), 4200, 1) };
             }
             release_free_pages(&mut lock(&heap.0));
@@ -349,11 +349,12 @@ mod tests {
 
     #[test]
     #[cfg(all(target_os = "linux", not(miri)))]
-    fn free_pages_go_back_when_much_new_memory_is_taken() {
+    fn free_pages_are_released_after_large_new_allocations() {
         const LEN: usize = 256 << 10;
         let heap = Heap::new();
         let start = heap.take(Layout::new::<[u8; LEN]>()).unwrap().as_ptr();
-        // SAFETY: it was taken so; regions stay, and nobody else has this heap.
+        // SAFETY: the address is in a block of this heap. Regions are never freed, and no other
+        // thread uses the heap.
         let middle = || unsafe { start.add(LEN / 2).read_volatile() };
         // SAFETY: as above.
         unsafe {
@@ -364,7 +365,7 @@ mod tests {
         assert_eq!(middle(), 7);
         heap.record_oversized(1);
         assert_eq!(middle(), 0);
-        // SAFETY: as above; the heap keeps nothing in the middle of what is free.
+        // SAFETY: as above. The heap stores no metadata in the middle of a free block.
         unsafe { start.add(LEN / 2).write(7) };
         heap.record_oversized(REGION_LEN_MIN - 1);
         assert_eq!(middle(), 7, "not before they have come to twice as much");

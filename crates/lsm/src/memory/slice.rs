@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outlives_its_owner_handle_and_moves_between_threads() {
+    fn slice_outlives_its_owner_handle_and_moves_between_threads() {
         let owner = Arc::new(b"hello world".to_vec());
         let slice = Slice::of(Arc::clone(&owner), |bytes| &bytes[6..]);
         drop(owner);

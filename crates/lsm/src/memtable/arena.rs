@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_lie_apart_and_within_chunks_arena_1_arena_2() {
+    fn allocations_are_disjoint_aligned_and_within_chunks_arena_1_arena_2() {
         let mut arena = Arena::new();
         let lens = [1, 8, 100, 1000, 1024, 1025, 70_000, 3, 1 << 21].repeat(40);
         let mut pieces: Vec<_> = lens
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_everything_and_reserves_ahead_in_steps() {
+    fn arena_counts_all_bytes_and_reserves_memory_in_steps() {
         let mut arena = Arena::new();
         assert_eq!(arena.allocated(), 0);
         arena.allocate(100);

@@ -210,7 +210,8 @@ mod tests {
 
     use super::*;
 
-    /// Entries are places in a list of user keys; of equal ones the later is behind.
+    /// Each entry is an index into a list of user keys. Of two equal keys, the later one sorts
+    /// last.
     struct Listed<'a> {
         users: &'a [Vec<u8>],
         comes: usize,
@@ -253,7 +254,8 @@ mod tests {
         compared.get()
     }
 
-    /// A page skips all that its keys have in common: less would be as right, but slow.
+    /// Checks that each page skips the whole common prefix of its key range. Skipping less would be
+    /// correct, but slow.
     fn check_shared(page: &Page<usize>, limit: Option<usize>, users: &[Vec<u8>]) {
         let common = |limit: usize| common_prefix(&users[page.entries[0]], &users[limit]);
         assert_eq!(page.shared, limit.map_or(0, common));
@@ -265,7 +267,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn guide_1_guide_2_it_names_who_is_at_or_before(
+        fn guide_1_guide_2_seek_returns_the_predecessors_of_a_key(
             ends in prop::collection::vec(prop::collection::vec(prop::sample::select(&[0_u8, 1, 255][..]), 0..7), 0..400),
             shared in 0..12_usize,
         ) {
@@ -274,9 +276,10 @@ mod tests {
         }
     }
 
-    /// The first and last pages of each level have nothing in common; behind them heads decide.
+    /// The first and last pages of each level have no common prefix. In the other pages, the key
+    /// heads decide the comparisons.
     #[test]
-    fn what_keys_begin_with_is_not_compared_again_and_again() {
+    fn common_key_prefix_causes_few_full_key_comparisons() {
         let user = |n: u64| format!("user{:016}", n * 7919 % 10_007).into_bytes();
         let compared = check((0..10_000).map(user));
         assert!(compared < 4 * 10_000, "{compared}");

@@ -13,7 +13,8 @@ use crate::cursor::Cursor;
 type Model = BTreeMap<Key, Vec<u8>>;
 
 fn user_key() -> impl Strategy<Value = Vec<u8>> {
-    // Few bytes, so that keys repeat and are each other's prefixes, around the length of 8 too.
+    // Use a small alphabet, so that keys repeat and are prefixes of each other. The second form
+    // gives keys of about 8 bytes.
     let alphabet = || prop::sample::select(vec![0, b'a', 0xff]);
     prop_oneof![
         prop::collection::vec(alphabet(), 0..4),
@@ -72,7 +73,7 @@ proptest! {
 
     #[test]
     #[ignore = "slow"]
-    fn equals_a_sorted_map(
+    fn memtable_matches_a_sorted_map(
         (changes, order) in prop::collection::vec(change(), 1..if cfg!(miri) { 12 } else { 300 })
             .prop_flat_map(|changes| {
                 let order = Just((0..changes.len()).collect::<Vec<_>>()).prop_shuffle();
@@ -127,7 +128,7 @@ proptest! {
 
 /// Versions arrive out of order, before and after the index grows. Some keys lose their shortcut.
 #[test]
-fn list_4_gets_by_the_index_find_what_a_search_does() {
+fn list_4_gets_through_the_index_match_cursor_seeks() {
     let keys: u64 = if cfg!(miri) { 20 } else { 3000 };
     let user = |n: u64| n.to_string().trim_start_matches('0').to_owned();
     let memtable = Memtable::new();
@@ -182,7 +183,7 @@ fn overwrites_share_their_key_but_count_it_towards_the_size() {
 }
 
 #[test]
-fn seeks_find_an_entry_itself() {
+fn seeks_in_both_directions_find_an_exact_match() {
     let memtable = Memtable::new();
     let key = InternalKey::new(b"key", SeqNo::new(3), Kind::Put);
     memtable.insert(key, b"value");
@@ -200,7 +201,7 @@ fn seeks_find_an_entry_itself() {
 #[test]
 #[should_panic(expected = "inserted once")]
 #[cfg(debug_assertions)]
-fn the_same_change_twice_is_a_mistake_memtable_1() {
+fn inserting_the_same_change_twice_panics_memtable_1() {
     let memtable = Memtable::new();
     let key = InternalKey::new(b"key", SeqNo::new(3), Kind::Put);
     memtable.insert(key, b"value");
@@ -208,7 +209,7 @@ fn the_same_change_twice_is_a_mistake_memtable_1() {
 }
 
 #[test]
-fn bytes_outlive_every_handle_memtable_2() {
+fn values_and_cursors_outlive_the_memtable_handle_memtable_2() {
     let memtable = Memtable::new();
     let longest = (
         vec![7; crate::key::MAX_KEY_LEN],
@@ -235,7 +236,7 @@ fn bytes_outlive_every_handle_memtable_2() {
 
 #[test]
 #[cfg(not(shuttle))]
-fn reserves_what_it_holds_for_as_long_as_a_reader_holds_it() {
+fn memory_stays_reserved_until_the_last_reader_releases_it() {
     let cache = crate::cache::BlockCache::<()>::new(0);
     let budget = crate::memory::budget::MemoryBudget::new(64 << 20, cache);
     let reserved = || budget.usage()[crate::memory::budget::Consumer::Memtables as usize].1;
@@ -257,7 +258,7 @@ fn reserves_what_it_holds_for_as_long_as_a_reader_holds_it() {
 
 #[test]
 #[cfg(not(any(shuttle, miri)))]
-fn the_guide_counts_towards_length_and_budget() {
+fn insert_index_counts_towards_the_size_and_the_budget() {
     const COUNT: usize = 10_000;
     let memtable = Memtable::new();
     let empty = memtable.filled();
@@ -267,7 +268,8 @@ fn the_guide_counts_towards_length_and_budget() {
             b"",
         );
     }
-    // A node with its key and version has 64 bytes and, on average, 11 of links; pages of four have more than 20 for each entry.
+    // A node with its key and version has 64 bytes, plus 11 bytes of links on average. The insert
+    // index, with pages of four entries, adds more than 20 bytes per entry.
     let least = empty + COUNT * (75 + 20);
     assert!(memtable.filled() > least, "{}", memtable.filled());
     assert!(memtable.memory_used() >= memtable.filled());
@@ -310,7 +312,7 @@ fn list_2_list_3_every_entry_is_found_whatever_the_keys_and_their_order() {
 }
 
 #[test]
-fn tallies_what_a_table_must_know() {
+fn memtable_tracks_counts_sequence_numbers_and_expiry_times() {
     let memtable = Memtable::new();
     assert!(memtable.is_empty());
     assert_eq!((memtable.first_seq(), memtable.last_seq()), (None, None));
@@ -384,7 +386,7 @@ mod threads {
 
     #[test]
     #[ignore = "slow"]
-    fn insert_at_once_and_lose_nothing() {
+    fn concurrent_inserts_lose_no_entry() {
         let memtable = Memtable::new();
         let start = Barrier::new(THREADS);
         std::thread::scope(|scope| {
@@ -407,7 +409,7 @@ mod threads {
         assert_eq!(check_order(&memtable), total);
     }
 
-    /// Counts the entries, in whichever state they are, while checking order and content.
+    /// Counts the entries and checks their order and contents. Inserts may run at the same time.
     fn check_order(memtable: &Arc<Memtable>) -> usize {
         let mut cursor = memtable.cursor();
         let mut previous = Vec::new();
@@ -425,7 +427,7 @@ mod threads {
     }
 
     #[test]
-    fn readers_see_all_that_was_inserted_before_and_always_in_order() {
+    fn concurrent_readers_see_all_earlier_inserts_in_key_order() {
         let memtable = Memtable::new();
         let inserted = AtomicUsize::new(0);
         let done = AtomicBool::new(false);
@@ -452,7 +454,7 @@ mod threads {
     }
 }
 
-/// Every interleaving that the checker finds: `RUSTFLAGS='--cfg shuttle' cargo test shuttle`.
+/// Explores thread interleavings with Shuttle: `RUSTFLAGS='--cfg shuttle' cargo test shuttle`.
 #[cfg(shuttle)]
 mod shuttle_schedules {
     use std::sync::atomic::Ordering::{Acquire, Release};
@@ -461,7 +463,8 @@ mod shuttle_schedules {
 
     use super::*;
 
-    /// Keys of two writers that fall into the same gap, in order for one and against it for the other.
+    /// The keys of two writers, which insert into the same gap. One writer inserts in ascending
+    /// order, and the other in descending order.
     const WRITERS: [[&[u8]; 3]; 2] = [[b"a", b"c", b"e"], [b"f", b"d", b"b"]];
 
     fn write_and_read() {

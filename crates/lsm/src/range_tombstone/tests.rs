@@ -20,7 +20,7 @@ fn fragments(set: &RangeTombstones) -> Vec<(&str, &str, Vec<u64>)> {
 }
 
 #[test]
-fn overlaps_are_cut_and_halves_grow_together() {
+fn overlapping_ranges_are_fragmented_and_adjacent_equal_ones_are_merged() {
     let set = RangeTombstones::from_iter([
         tombstone("c", "g", 7),
         tombstone("a", "e", 5),
@@ -95,7 +95,7 @@ fn check_invariants(set: &RangeTombstones) {
 
 proptest! {
     #[test]
-    fn answers_as_the_uncut_range_deletes(
+    fn fragmented_set_matches_the_original_range_deletes(
         tombstones in any_tombstones(),
         split in any::<prop::sample::Index>(),
         questions in proptest::collection::vec((any_key(), 0..32_u64), 1..50),
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn a_clipped_set_answers_the_same_inside_and_nothing_outside(
+    fn clipped_set_covers_the_same_keys_inside_its_bounds_and_none_outside(
         tombstones in any_tombstones(),
         lower in any_key(),
         upper in proptest::option::of(any_key()),
@@ -133,11 +133,12 @@ proptest! {
         }
     }
 
-    /// `range-2`, with snapshots that come and go, groups of changes that are published together, and a
-    /// reader who loads the set at any time after his moment.
+    /// Tests `range-2` with snapshots that are taken and released, and with groups of changes that
+    /// are published together. A reader may load the set at any time after it chose its sequence
+    /// number.
     #[test]
     #[ignore = "slow"]
-    fn whoever_may_read_is_answered_as_by_the_uncut_range_deletes(
+    fn pruned_set_matches_the_original_range_deletes_for_every_possible_reader(
         steps in proptest::collection::vec(any_step(), 1..150),
         questions in proptest::collection::vec((any_key(), 0..200_u64), 20),
     ) {
@@ -146,7 +147,7 @@ proptest! {
             story.take(step);
             check_invariants(&story.set);
             for (key, at) in &questions {
-                // Changes that are published together leave no moment between them.
+                // No reader can have a sequence number inside a group that is published together.
                 let read_points = &story.published_once;
                 let at = read_points[usize::try_from(*at).unwrap() % read_points.len()];
                 let may_probe = at >= story.floor || story.snapshots.contains(&at);
@@ -156,7 +157,7 @@ proptest! {
                 }
             }
         }
-        // One pass over all of them comes to the same as one after another.
+        // Building the set in one pass must give the same results as adding them one by one.
         let read_points = story.read_points();
         let at_once =
             RangeTombstones::from_tombstones(story.all.clone(), Readers::At(&read_points));
@@ -188,19 +189,19 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Of many, so that trees have several levels.
+/// Draws from many keys, so that the trees have several levels.
 fn wide_key() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(0..16_u8, 0..4)
 }
 
-/// A memtable's range deletes, one after another, and who may ask for them.
+/// The history of a memtable's range deletes, and the sequence numbers at which they can be read.
 struct Story {
     all: Vec<RangeTombstone>,
     set: RangeTombstones,
     published: u64,
-    /// Every moment there was.
+    /// Every sequence number that has been published.
     published_once: Vec<SeqNo>,
-    /// What was published when the last range delete came.
+    /// The published sequence number at the time of the last range delete.
     floor: SeqNo,
     snapshots: Vec<SeqNo>,
 }
@@ -255,7 +256,7 @@ fn numbered(n: u32) -> [u8; 4] {
     n.to_be_bytes()
 }
 
-/// Range deletes, each published before the next comes.
+/// Builds a set from range deletes, each of which is published before the next is added.
 fn one_by_one(
     count: u32,
     range: impl Fn(u32) -> (u32, u32),
@@ -280,7 +281,7 @@ fn one_by_one(
 
 #[test]
 #[ignore = "slow"]
-fn growing_range_deletes_take_the_room_of_one_or_of_one_for_each_snapshot() {
+fn growing_range_deletes_use_constant_memory_per_snapshot() {
     const COUNT: u32 = 200_000;
     let set = one_by_one(COUNT, |n| (0, n + 1), &[]);
     assert!(set.memory_used() < 1000, "{}", set.memory_used());
@@ -299,7 +300,7 @@ fn growing_range_deletes_take_the_room_of_one_or_of_one_for_each_snapshot() {
 
 #[test]
 #[ignore = "slow"]
-fn range_deletes_apart_take_memory_in_proportion_whatever_their_order() {
+fn disjoint_range_deletes_use_linear_memory_in_any_insertion_order() {
     const COUNT: u32 = 100_000;
     let scattered = |n: u32| n.wrapping_mul(2_654_435_761) % COUNT;
     for set in [
@@ -323,7 +324,7 @@ fn a_set_that_a_reader_holds_does_not_change() {
 }
 
 #[test]
-fn very_long_keys_make_small_nodes() {
+fn tree_stays_valid_with_very_long_keys() {
     let key = |n: u32| [&numbered(n)[..], &[7; 60_000]].concat();
     let mut set = RangeTombstones::default();
     for n in 0..200 {

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_compresses_well_is_compressed_and_the_rest_kept_raw() {
+    fn only_compressible_blocks_are_stored_compressed() {
         let repetitive = vec![7; 100_000];
         let noise: Vec<u8> = (0..5000u64)
             .flat_map(|n| xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes()).to_le_bytes())

@@ -94,7 +94,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
 
     #[test]
-    fn one_far_deadline_hides_nothing() {
+    fn distant_expiry_time_does_not_hide_earlier_ones() {
         let mut expiry_histogram = ExpiryHistogram::default();
         for entry in 0..900 {
             expiry_histogram.add(MADE + HOUR + entry, 100, MADE);
@@ -119,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_counts_as_expired_has_and_what_has_for_long_counts(
+        fn expired_len_never_overestimates_and_lags_by_a_bounded_time(
             entries in prop::collection::vec((0..1_u64 << 48, 1..1000_u64), 0..200),
             shifts in prop::collection::vec(0..48_u32, 200),
             later in 0..1_u64 << 48,

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_every_key_and_few_others() {
+    fn filter_has_no_false_negatives_and_few_false_positives() {
         for (bits_per_key, one_in) in [(5, 8), (10, 80), (16, 600)] {
             for keys in [1, 10, 1000, 20_000] {
                 let present = hashes(0..keys);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_of_odd_shape_is_refused() {
+    fn malformed_filter_is_rejected() {
         let sound = build_filter(&hashes(0..9), 10, usize::MAX).remove(0);
         assert!(Filter::parse(&sound).is_ok());
         assert!(Filter::parse(&sound[1..]).is_err());

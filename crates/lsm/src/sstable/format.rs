@@ -318,7 +318,7 @@ mod tests {
     const NUMBER: FileNumber = FileNumber::new(7);
 
     #[test]
-    fn a_block_belongs_to_one_place() {
+    fn block_is_valid_only_in_its_own_file_and_at_its_own_offset() {
         let mut block = Vec::new();
         append_block(
             &mut block,

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pointer_has_a_whole_check_or_is_of_an_earlier_build() {
+    fn pointer_decodes_with_a_complete_checksum_or_with_none() {
         let bytes = [7, 0, 30, 1, 2, 0, 0, 0];
         let check = |len| Pointer::decode(&bytes[..len]).map(|pointer| pointer.check);
         assert_eq!(check(3), Some(None));

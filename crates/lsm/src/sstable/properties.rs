@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_are_read_back_whole_and_not_in_part() {
+    fn properties_round_trip_and_truncated_ones_are_rejected() {
         let key = |user: &[u8]| InternalKey::new(user, SeqNo::new(5), Kind::Put).to_vec();
         let properties = TableProperties {
             meta: TableMeta {
@@ -360,7 +360,8 @@ mod tests {
         };
         let mut encoded = properties.encode();
         for cut in 0..encoded.len() {
-            // Without its last records the table merely has no deadlines, or is one of an earlier build.
+            // The last records are optional. They are absent if the table has no deadlines, or if
+            // an earlier build wrote it.
             let expiry_histogram = 5 + 2 * 16;
             let whole = [expiry_histogram, expiry_histogram + 21].contains(&(encoded.len() - cut));
             assert_eq!(

@@ -82,7 +82,7 @@ fn sort(entries: &mut Vec<Entry>) {
     entries.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
 }
 
-/// So many cases, or `PROPTEST_CASES` for a longer run.
+/// Runs `count` cases, unless `PROPTEST_CASES` sets another number.
 pub(super) fn cases(count: u32) -> ProptestConfig {
     let asked = ProptestConfig::default();
     if std::env::var_os("PROPTEST_CASES").is_some() {
@@ -92,9 +92,9 @@ pub(super) fn cases(count: u32) -> ProptestConfig {
     }
 }
 
-/// By the offsets of `docs/internals/file-formats.md`, and with none of the code that reads tables.
+/// Parses the file by the offsets in `docs/internals/file-formats.md`, without the table reader.
 #[test]
-fn the_fingerprint_is_the_sum_that_the_format_names() {
+fn fingerprint_matches_the_documented_sum_of_block_checksums() {
     let disk = disk();
     let entry = |i: u32| (i.to_be_bytes().to_vec(), 1, Kind::Put, vec![7; 500]);
     let entries: Vec<_> = (0..200).map(entry).collect();

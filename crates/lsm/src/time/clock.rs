@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn store_clock_2_a_leap_is_not_followed_until_it_is_taken_back() {
+    fn store_clock_2_large_forward_jump_is_ignored_until_the_clock_is_corrected() {
         let (inner, clock) = clocks(0);
         assert_eq!(clock.wall(), NOW);
         inner.set_wall(NOW + TEN_YEARS_MS);
@@ -249,7 +249,7 @@ mod tests {
     fn a_step_within_the_limit_is_followed_at_any_time() {
         let (inner, clock) = clocks(0);
         clock.wall();
-        inner.advance(1000 * HOUR); // nobody asked meanwhile
+        inner.advance(1000 * HOUR); // the clock is not read during this time
         let hours = 1000 * HOUR_MS;
         assert_eq!(clock.wall(), NOW + hours);
         inner.set_wall(NOW + hours + HOUR_MS);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_set_back_and_right_again_is_no_leap() {
+    fn clock_that_is_set_back_and_then_corrected_is_not_a_forward_jump() {
         for held_before in [false, true] {
             let (inner, clock) = clocks(0);
             clock.wall();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_learns_the_time_after_its_start_is_believed_once() {
+    fn clock_far_behind_at_startup_may_jump_forward_once() {
         let high = NOW + 2 * HOUR_MS;
         let (inner, clock) = clocks(high);
         assert_eq!((clock.wall(), clock.behind_ms()), (high, 2 * HOUR_MS));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_a_little_behind_at_the_start_may_not_leap() {
+    fn clock_slightly_behind_at_startup_may_not_jump_forward() {
         let (inner, clock) = clocks(NOW + 1000);
         assert_eq!(clock.wall(), NOW + 1000);
         inner.set_wall(NOW + TEN_YEARS_MS);
@@ -305,7 +305,7 @@ mod tests {
         ) {
             let (inner, clock) = clocks(high);
             let mut last = clock.wall();
-            // The first believed reading, and twice what has passed since.
+            // The first trusted reading, plus twice the time that has passed since.
             let mut bound: Option<u64> = None;
             for (passed, wall) in steps {
                 inner.advance(Duration::from_millis(passed.into()));

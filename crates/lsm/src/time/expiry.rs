@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_is_wanted_once_and_only_for_what_is_close() {
+    fn time_bound_is_requested_once_and_only_for_an_imminent_expiry() {
         let (machine, expiry) = expiry(&FaultyDisk::new(0), false);
         assert!(!expiry.want(NOW + RENEW_MS + 1));
         assert!(!expiry.is_due(|_, _| false));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_to_expire_is_looked_for_now_and_then_until_it_is_noted() {
+    fn upcoming_expiries_are_searched_periodically_until_a_bound_is_persisted() {
         let (machine, expiry) = expiry(&FaultyDisk::new(0), false);
         let is_due = || {
             expiry.is_due(|after, until| {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_rests_on_a_doubted_clock_before_somebody_asks() {
+    fn suspect_clock_is_persisted_only_on_demand() {
         let (_, expiry) = expiry(&FaultyDisk::new(0), true);
         assert!(expiry.is_suspect() && !expiry.is_due(|_, _| true));
         expiry.persist(NOW).unwrap();
@@ -225,7 +225,7 @@ mod tests {
 
     // expiry-1
     #[test]
-    fn only_a_full_disk_lets_a_deadline_pass_that_is_not_noted() {
+    fn only_a_write_to_a_full_disk_allows_expiry_without_a_persisted_bound() {
         let note_where = |on, fault| {
             let disk = FaultyDisk::new(0);
             let (_, expiry) = expiry(&disk, false);
@@ -234,7 +234,7 @@ mod tests {
         };
         assert_eq!(note_where(Class::Writes, Fault::NoSpace), (true, true));
         assert_eq!(note_where(Class::Writes, Fault::Io), (false, false));
-        // Nobody knows what is on the disk then.
+        // After a failed sync, the contents of the disk are unknown.
         assert_eq!(note_where(Class::Syncs, Fault::NoSpace), (false, false));
     }
 }

@@ -94,13 +94,13 @@ mod tests {
     use super::*;
 
     fn short() -> impl Strategy<Value = Vec<u8>> {
-        // Few letters, so that much is alike.
+        // Use only two byte values, so that common prefixes are frequent.
         proptest::collection::vec(0..2_u8, 0..20)
     }
 
     proptest! {
         #[test]
-        fn agrees_with_the_plain_way(a in short(), b in short()) {
+        fn comparisons_match_the_standard_library(a in short(), b in short()) {
             let same = a.iter().zip(&b).take_while(|(x, y)| x == y).count();
             prop_assert_eq!(common_prefix(&a, &b), same);
             prop_assert_eq!(compare(&a, &b), a.cmp(&b));
@@ -111,7 +111,7 @@ mod tests {
         }
 
         #[test]
-        fn every_byte_counts(a in any::<[u8; 19]>(), at in 0..19_usize, byte in any::<u8>()) {
+        fn compare_uses_every_byte(a in any::<[u8; 19]>(), at in 0..19_usize, byte in any::<u8>()) {
             let mut b = a;
             b[at] = byte;
             for len in 0..=a.len() {
@@ -121,7 +121,7 @@ mod tests {
         }
 
         #[test]
-        fn heads_sort_like_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..20)) {
+        fn head_is_zero_padded_big_endian(bytes in proptest::collection::vec(any::<u8>(), 0..20)) {
             for at in 0..=bytes.len() {
                 let mut first = [0; 8];
                 let rest = &bytes[at..];

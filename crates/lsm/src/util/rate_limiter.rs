@@ -174,7 +174,7 @@ mod tests {
 
     static NEVER: AtomicBool = AtomicBool::new(false);
 
-    /// Time passes only by sleeping.
+    /// Returns a limiter with a manual clock, which advances when the limiter sleeps.
     fn limiter(rate: Option<u64>) -> (Arc<ManualClock>, RateLimiter) {
         let clock = Arc::<ManualClock>::default();
         clock.advance(Duration::from_secs(60));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_holds_but_for_one_burst() {
+    fn rate_is_enforced_except_for_one_burst() {
         let (clock, limiter) = limiter(Some(1_000_000));
         let seconds = seconds_for(&clock, || {
             for _ in 0..100 {
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_does_not_wait_for_compactions_and_they_pay_for_it() {
+    fn flush_does_not_wait_for_compactions_but_delays_them() {
         let (clock, limiter) = limiter(Some(1_000_000));
         let cancelled = AtomicBool::new(true); // takes a second's worth without waiting for it
         limiter.take(1_000_000, IoPriority::Compaction, &cancelled);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_and_cancelled_waits_end_at_once() {
+    fn unlimited_and_cancelled_requests_do_not_wait() {
         let (clock, limiter) = limiter(None);
         limiter.take(u64::MAX, IoPriority::Flush, &NEVER);
         limiter.set_rate(Some(1));

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn any_byte_of_a_header_is_found() {
+    fn any_corrupt_header_byte_is_corrected() {
         let header = header_of(b"payload");
         let whole = header.encode(SALT);
         for at in 0..whole.len() {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn any_byte_of_a_payload_is_found() {
+    fn any_corrupt_payload_byte_is_corrected() {
         let random = SeededRandom::new(1);
         let short = (1..40).chain([511, 512, 513, 4096]);
         for len in short.chain([70_000]) {
@@ -191,11 +191,11 @@ mod tests {
         }
     }
 
-    /// Attacks wal-7: bytes that differ in more are left alone, though one change in 2^24 bytes explains
-    /// their checksum by chance.
+    /// Tests wal-7. A payload with two corrupt bytes must stay unchanged, although a single-byte
+    /// correction matches its checksum by chance about once per 2^24 bytes.
     #[test]
     #[ignore = "slow"]
-    fn two_bytes_are_never_taken_for_one() {
+    fn two_corrupt_bytes_are_never_mistaken_for_one() {
         let random = SeededRandom::new(2);
         for round in 0..40_000 {
             let len = 2 + random.index(if round % 100 == 0 { 60_000 } else { 600 });
@@ -224,10 +224,10 @@ mod tests {
         }
     }
 
-    /// Where only the checksum decided, chance would find a byte: this is what the hash is for.
+    /// Shows why the payload hash is needed: the checksum alone would accept wrong corrections.
     #[test]
     #[ignore = "slow"]
-    fn chance_explains_checksums_of_long_payloads() {
+    fn checksum_alone_gives_false_corrections_for_large_payloads() {
         let random = SeededRandom::new(3);
         let len = 16 << 20;
         let by_chance: usize = (0..16)
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_without_a_hash_is_not_mended() {
+    fn frame_without_a_hash_is_not_corrected() {
         let whole = b"written by an earlier build".to_vec();
         let header = FrameHeader {
             payload_hash: 0,

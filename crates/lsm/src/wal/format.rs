@@ -398,14 +398,14 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_segment_or_salt_is_none() {
+    fn frame_of_another_segment_or_salt_is_rejected() {
         let bytes = frame().encode(9);
         assert_eq!(FrameHeader::decode(&bytes, FileNumber::new(8), 9), None);
         assert_eq!(FrameHeader::decode(&bytes, LOG, 10), None);
     }
 
     #[test]
-    fn no_flipped_bit_goes_unseen() {
+    fn every_flipped_bit_of_a_frame_header_is_detected() {
         let bytes = frame().encode(9);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes;
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn sequence_numbers_beyond_the_last_are_no_frame() {
+    fn frame_with_sequence_numbers_above_the_maximum_is_rejected() {
         let mut last = frame();
         last.first_seq = SeqNo::new(SeqNo::MAX.get() - u64::from(last.count));
         let mut bytes = last.encode(9);

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_group_gives_its_memory_back() {
+    fn clearing_a_large_frame_releases_its_memory() {
         let cache = crate::cache::BlockCache::<()>::new(0);
         let budget = MemoryBudget::new(64 << 20, cache);
         let reserved = || budget.usage()[Consumer::LogBuffers as usize].1;

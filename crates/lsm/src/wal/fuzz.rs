@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// A frame the way `give_checksums` takes it, from few bytes.
+    /// Generates a frame with small field values, in the input format of `give_checksums`.
     fn frame() -> impl Strategy<Value = Vec<u8>> {
         let payload = prop::collection::vec(any::<u8>(), 0..40);
         (0..4_u8, 0..4_u8, 0..5_u8, 0..3_u8, 0..4_u8, payload).prop_map(

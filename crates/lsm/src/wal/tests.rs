@@ -37,18 +37,18 @@ struct Group {
     payload: Vec<u8>,
 }
 
-/// A log with what a manifest would say of it, and what it promised.
+/// A log, with the segment list that a manifest would store and a model of the written groups.
 struct Log {
     disk: FaultyDisk,
     random: SeededRandom,
     pool: SegmentPool,
     writer: LogWriter,
-    /// In order; the last one is written.
+    /// The live segments in order. The writer appends to the last one.
     live: VecDeque<LiveSegment>,
     next_number: u64,
-    /// In live segments, the one being written last.
+    /// The groups in the live segments, in order. The last one may still be being written.
     groups: Vec<Group>,
-    /// How many of them are promised to survive a power cut.
+    /// The number of groups that must survive a power failure.
     durable: usize,
 }
 
@@ -57,7 +57,7 @@ impl Log {
         Self::begin(disk, seed, SEGMENT_LEN)
     }
 
-    /// On a disk of its own, with segments of up to `len` bytes.
+    /// Creates a log on a new disk, with segments of up to `len` bytes.
     fn of_segments(len: u64) -> Self {
         Self::begin(&FaultyDisk::new(0), 0, len).unwrap()
     }
@@ -97,7 +97,7 @@ impl Log {
         self.write(frame, durability)
     }
 
-    /// A group of one change and exactly `len` bytes.
+    /// Writes a group of one change and exactly `len` bytes.
     fn put_bytes(&mut self, len: usize, durability: Durability) {
         let mut frame = Frame::new();
         frame.push(&vec![7; len], 1);
@@ -132,7 +132,7 @@ impl Log {
         self.writer.rotate(segment)
     }
 
-    /// As if what the oldest segment holds had been flushed to tables.
+    /// Retires the oldest segment, as if its changes had been flushed to tables.
     fn drop_oldest(&mut self) {
         if self.live.len() < 2 {
             return;
@@ -151,7 +151,7 @@ impl Log {
         Ok(())
     }
 
-    /// Some of everything.
+    /// Performs a random mix of writes, syncs and segment retirements.
     fn work(&mut self, steps: u32) -> Result<()> {
         for _ in 0..steps {
             let len = self.random.index(2500);
@@ -215,7 +215,7 @@ fn assert_prefix(recovered: &[Group], log: &Log, context: &str) {
     assert_eq!(recovered, &log.groups[..recovered.len()], "{context}");
 }
 
-/// Byte ranges of the frames in a segment, by its bytes alone.
+/// Returns the byte ranges of a segment's frames. Parses the file without the log reader.
 fn frames(disk: &FaultyDisk, segment: &LiveSegment) -> Vec<Range<usize>> {
     let bytes = disk.read_file(&segment.path).unwrap();
     let page = bytes.first_chunk::<PAGE_LEN>().unwrap();
@@ -234,7 +234,7 @@ fn frames(disk: &FaultyDisk, segment: &LiveSegment) -> Vec<Range<usize>> {
 }
 
 #[test]
-fn groups_come_back_over_recycled_segments() {
+fn groups_are_recovered_from_recycled_segments() {
     let mut recycled = 0;
     for seed in 0..20 {
         let mut log = Log::create(&FaultyDisk::new(seed), seed).unwrap();
@@ -257,7 +257,7 @@ fn groups_come_back_over_recycled_segments() {
 }
 
 #[test]
-fn an_empty_log_is_empty() {
+fn empty_log_recovers_no_groups() {
     let mut log = Log::create(&FaultyDisk::new(0), 0).unwrap();
     let (groups, recovered) = log.recover().unwrap();
     assert_eq!((groups.len(), recovered.next_seq), (0, None));
@@ -270,8 +270,8 @@ fn an_empty_log_is_empty() {
     assert_eq!(replay(&log.disk, &[]).unwrap().1, Recovered::default());
 }
 
-/// Attacks wal-2, wal-3, wal-4 and wal-5: the power fails in every call, and whatever is left
-/// recovers to a prefix with all that was promised, twice.
+/// Tests wal-2, wal-3, wal-4 and wal-5. The power fails at each disk call in turn. Recovery must
+/// return a prefix that includes every synced group, and the same prefix after a second crash.
 #[test]
 #[ignore = "slow"]
 fn every_crash_leaves_a_prefix_with_all_that_was_synced() {
@@ -307,7 +307,7 @@ fn check_crashed(image: &FaultyDisk, log: &Log, context: &str) {
     let (groups, recovered) =
         replay(image, &log.live()).unwrap_or_else(|error| panic!("{context}: {error}"));
     assert_prefix(&groups, log, context);
-    // What was replayed has been made durable, and stays when the rest is sealed away.
+    // The replayed groups are now durable. They also remain when a seal cuts off the rest.
     image.crash(CrashMode::LoseAll);
     let (again, after) = replay(image, &log.live()).unwrap();
     assert_eq!((&again, after.end), (&groups, recovered.end), "{context}");
@@ -318,9 +318,9 @@ fn check_crashed(image: &FaultyDisk, log: &Log, context: &str) {
     assert_eq!(replay(image, &live).unwrap().0, groups, "{context}");
 }
 
-/// The oracle above sees a log that is not synced.
+/// Checks that the oracle of the previous test detects a log that is not synced.
 #[test]
-fn a_disk_that_does_not_sync_is_found_out() {
+fn crash_test_detects_ignored_syncs() {
     let disk = FaultyDisk::new(1);
     let mut log = Log::create(&disk, 1).unwrap();
     disk.set_plan(FaultPlan {
@@ -333,7 +333,7 @@ fn a_disk_that_does_not_sync_is_found_out() {
     assert!(recovered.is_err() || recovered.unwrap().0.len() < log.durable);
 }
 
-/// Two segments; the last synced group is followed by two buffered ones.
+/// Returns a log of two segments, in which two buffered groups follow the last synced one.
 fn small_log() -> Log {
     let mut log = Log::create(&FaultyDisk::new(0), 3).unwrap();
     for durability in [Synced, Buffered, Buffered, Synced, Buffered] {
@@ -346,7 +346,7 @@ fn small_log() -> Log {
     log
 }
 
-/// Damages two bytes: more than is mended.
+/// Corrupts two bytes, which is more than recovery can correct.
 fn spoil(disk: &FaultyDisk, segment: &LiveSegment, at: usize) {
     for at in [at, at + 1] {
         assert!(disk.flip(&segment.path, at, 0));
@@ -374,7 +374,7 @@ fn every_truncation_is_an_error() {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn missing_segment_is_reported_as_corruption() {
     let mut log = small_log();
     log.rotate().unwrap();
     log.put(10, Synced).unwrap();
@@ -388,7 +388,7 @@ fn a_missing_segment_is_named() {
         (middle.path, CorruptionKind::MissingFile)
     );
 
-    // Also when nobody knows of it: the numbers have a gap.
+    // If the segment is not listed either, the gap in the sequence numbers reveals the loss.
     log.live.remove(1);
     let found = corruption(log.recover());
     assert_eq!(found.kind, CorruptionKind::MissingRecord);
@@ -396,7 +396,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn a_segment_that_lost_all_its_frames_is_a_hole() {
+fn segment_that_lost_all_its_frames_is_reported_as_a_missing_record() {
     let log = small_log();
     let first = &log.live[0];
     let mut bytes = log.disk.read_file(&first.path).unwrap();
@@ -411,7 +411,7 @@ fn a_segment_that_lost_all_its_frames_is_a_hole() {
 }
 
 #[test]
-fn a_segment_under_another_ones_name_is_refused() {
+fn segment_under_the_name_of_another_is_rejected() {
     let log = small_log();
     let bytes = log.disk.read_file(&log.live[0].path).unwrap();
     log.disk.write_file(&log.live[1].path, bytes);
@@ -420,7 +420,7 @@ fn a_segment_under_another_ones_name_is_refused() {
 }
 
 #[test]
-fn another_version_is_said_to_be_that() {
+fn unknown_version_is_reported_as_an_unsupported_format() {
     let log = small_log();
     let path = &log.live[0].path;
     let mut bytes = log.disk.read_file(path).unwrap();
@@ -438,7 +438,7 @@ fn another_version_is_said_to_be_that() {
     ));
 }
 
-/// Attacks wal-3: the same damage, before and after something says that the frame was durable.
+/// Tests wal-3 with the same corruption before and after a watermark marks the frame as durable.
 #[test]
 fn damage_is_a_torn_tail_until_a_watermark_passes_it() {
     let mut log = Log::create(&FaultyDisk::new(0), 5).unwrap();
@@ -462,7 +462,7 @@ fn damage_is_a_torn_tail_until_a_watermark_passes_it() {
     let end = log.writer.position().offset;
     assert_eq!(torn.skipped_bytes, end - hole.start as u64);
 
-    // The sync's own mark does not yet vouch for what it syncs; what follows it does.
+    // The watermark in a sync's own mark does not cover the synced frames. The next frame's does.
     log.sync().unwrap();
     assert_eq!(damaged(&log).unwrap().0, log.groups[..1]);
     log.put(10, Buffered).unwrap();
@@ -471,10 +471,10 @@ fn damage_is_a_torn_tail_until_a_watermark_passes_it() {
     assert_eq!((found.file, found.offset), (torn.file, hole.start as u64));
 }
 
-/// Attacks wal-3 across segments: the first frame of a segment is lost unsynced while all of the
-/// segment before is durable.
+/// Tests wal-3 across segments. The unsynced first frame of a segment is lost, while the whole
+/// previous segment is durable.
 #[test]
-fn a_lost_head_behind_a_durable_segment_is_a_torn_tail() {
+fn lost_first_frame_after_a_durable_segment_is_a_torn_tail() {
     let mut log = Log::create(&FaultyDisk::new(0), 5).unwrap();
     log.put(500, Synced).unwrap();
     log.rotate().unwrap();
@@ -487,9 +487,10 @@ fn a_lost_head_behind_a_durable_segment_is_a_torn_tail() {
     assert!(recovered.torn.is_some());
 }
 
-/// Attacks wal-1: frames of the segment's former life, and such as somebody stored as a value.
+/// Tests wal-1. Recovery must ignore frames from a segment's previous use, and frames that a user
+/// stored as a value.
 #[test]
-fn remains_of_a_former_life_are_no_frames() {
+fn stale_frames_in_a_recycled_segment_are_ignored() {
     let mut log = Log::create(&FaultyDisk::new(0), 6).unwrap();
     for _ in 0..4 {
         log.put(2000, Synced).unwrap();
@@ -506,7 +507,8 @@ fn remains_of_a_former_life_are_no_frames() {
     assert!(log.disk.read_file(&former.path).is_none());
     assert_eq!(log.recover().unwrap().0, log.groups);
 
-    // In its place, and made to continue the log, a frame of the old salt or number is none still.
+    // Put an old frame where the next frame would start. Recovery must ignore it, even after its
+    // header is changed to continue the log, because it still has the old salt.
     let at = frames(&log.disk, &recycled)[0]
         .end
         .next_multiple_of(PAGE_LEN);
@@ -529,7 +531,7 @@ fn remains_of_a_former_life_are_no_frames() {
 }
 
 #[test]
-fn a_seal_hides_what_is_behind_and_misses_what_is_before() {
+fn seal_hides_later_frames_and_requires_earlier_ones() {
     let log = small_log();
     let mut live = log.live();
     live.truncate(1);
@@ -548,7 +550,7 @@ fn a_seal_hides_what_is_behind_and_misses_what_is_before() {
         (FIRST_FRAME, CorruptionKind::Checksum)
     );
 
-    // A seal vouches for the segments before it, too.
+    // A seal also marks all earlier segments as durable.
     let mut live = log.live();
     live[1].end = Some(log.writer.position().offset);
     let last = frames(&log.disk, &live[0])[4].start;
@@ -558,7 +560,7 @@ fn a_seal_hides_what_is_behind_and_misses_what_is_before() {
 }
 
 #[test]
-fn the_log_goes_on_behind_a_recovery() {
+fn log_accepts_writes_after_a_recovery() {
     let mut log = small_log();
     log.disk.crash(CrashMode::LoseAll);
     let (groups, recovered) = log.recover().unwrap();
@@ -569,7 +571,7 @@ fn the_log_goes_on_behind_a_recovery() {
     let segment = log.pool.begin(number, 0).run().unwrap();
     log.live.push_back(live_segment(number.get()));
     log.next_number += 1;
-    // Behind a seal numbers may be skipped.
+    // Sequence numbers may be skipped after a seal.
     let next_seq = SeqNo::new(recovered.next_seq.unwrap().get() + 5);
     log.writer = LogWriter::new(segment, recovered.end, next_seq);
     log.work(30).unwrap();
@@ -577,9 +579,9 @@ fn the_log_goes_on_behind_a_recovery() {
     assert_eq!(log.recover().unwrap().0, log.groups);
 }
 
-/// Attacks wal-2 where numbers may jump: behind a seal, but there only.
+/// Tests wal-2. Sequence numbers may have a gap directly after a seal, but nowhere else.
 #[test]
-fn a_seal_hides_no_lost_segment() {
+fn lost_segment_after_a_seal_is_detected() {
     let mut log = Log::create(&FaultyDisk::new(0), 14).unwrap();
     log.put(10, Synced).unwrap();
     log.live[0].end = Some(log.writer.position().offset);
@@ -608,10 +610,10 @@ fn a_seal_hides_no_lost_segment() {
     assert_eq!((&found.file, found.offset), (second, FIRST_FRAME));
 }
 
-/// After a kill the cache still has what was never synced. Once replayed, a power cut does not take
-/// it away again.
+/// After a kill, the page cache still holds unsynced frames. Once recovery has replayed them, they
+/// must survive a power failure.
 #[test]
-fn what_was_replayed_is_durable() {
+fn replayed_frames_are_durable() {
     let mut log = Log::create(&FaultyDisk::new(0), 15).unwrap();
     log.put(10, Buffered).unwrap();
     log.rotate().unwrap();
@@ -622,7 +624,7 @@ fn what_was_replayed_is_durable() {
 }
 
 #[test]
-fn after_a_failure_nothing_more_is_taken() {
+fn failed_write_or_sync_fails_all_later_calls() {
     for nth in 1..4 {
         for on in [Class::Writes, Class::Syncs] {
             let mut log = Log::create(&FaultyDisk::new(0), 8).unwrap();
@@ -645,7 +647,7 @@ fn after_a_failure_nothing_more_is_taken() {
 }
 
 #[test]
-fn a_full_segment_has_room_for_a_sync_and_the_end() {
+fn full_segment_has_space_for_a_sync_mark_and_a_close_mark() {
     let mut log = Log::create(&FaultyDisk::new(0), 9).unwrap();
     let mut frame = Frame::new();
     frame.push(&vec![0; payload_len_max(SEGMENT_LEN)], 1);
@@ -664,7 +666,7 @@ fn a_full_segment_has_room_for_a_sync_and_the_end() {
 }
 
 #[test]
-fn without_direct_writes_the_log_is_as_durable() {
+fn synced_groups_are_durable_without_direct_io() {
     let disk = FaultyDisk::new(0);
     let mut log = Log::create(&disk, 10).unwrap();
     let mut segment = log.pool.begin(FileNumber::new(2), 0).run().unwrap();
@@ -680,7 +682,7 @@ fn without_direct_writes_the_log_is_as_durable() {
 }
 
 #[test]
-fn a_lone_synced_group_costs_one_wait_and_one_page() {
+fn single_synced_group_costs_one_sync_and_one_page() {
     let mut log = Log::create(&FaultyDisk::new(0), 11).unwrap();
     let mut frame = Frame::new();
     frame.push(&[0; 1000], 1);
@@ -696,7 +698,7 @@ fn a_lone_synced_group_costs_one_wait_and_one_page() {
 }
 
 #[test]
-fn the_pool_keeps_what_it_can_use() {
+fn pool_keeps_one_spare_and_a_limited_number_of_reusable_segments() {
     let disk = FaultyDisk::new(0);
     let mut log = Log::create(&disk, 12).unwrap();
     let pool = &mut log.pool;
@@ -722,7 +724,7 @@ fn the_pool_keeps_what_it_can_use() {
 
 /// A preparation that failed leaves no file under the segment's name, and can be repeated.
 #[test]
-fn a_segment_is_never_found_half_made() {
+fn crash_during_preparation_leaves_no_partial_segment() {
     for n in 1..20 {
         let disk = FaultyDisk::new(n);
         let mut log = Log::create(&disk, 13).unwrap();

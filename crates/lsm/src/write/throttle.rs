@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hardest_wish_counts() {
+    fn strictest_write_pressure_applies() {
         let pressure = WriteThrottle::new(true);
         let delay = |bytes_per_second| WritePressure::Delay { bytes_per_second };
         for (wishes, expected) in [
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_cost_time_at_the_rate() {
+    fn write_delay_is_the_bytes_divided_by_the_rate() {
         let clock = ManualClock::default();
         let pressure = WriteThrottle::new(false);
         pressure.update(
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_writer_goes_on_when_eased_and_hears_of_failure() {
+    fn stalled_writer_resumes_when_pressure_ends_or_returns_the_failure() {
         let pressure = Arc::new(WriteThrottle::new(true));
         pressure.update([WritePressure::Stop].into_iter(), Duration::ZERO);
         let waiter = {

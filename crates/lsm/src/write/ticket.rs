@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn waiters_of_every_sort_hear_of_success() {
+    fn blocked_waiters_and_callbacks_receive_a_success() {
         let (outcome, blocked) = ticket();
         let (sender, receiver) = std::sync::mpsc::channel();
         Ticket::new(Arc::clone(&outcome), 2)
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn late_askers_hear_of_failure() {
+    fn waiters_that_arrive_after_a_failure_receive_it() {
         let (outcome, early) = ticket();
         assert!(outcome.complete(Err(Error::Stalled)).is_none());
         assert!(matches!(early.wait(), Err(Error::Stalled)));

@@ -16,24 +16,24 @@ use crate::key::SeqNo;
 use crate::options::ExpiryFilter;
 use crate::range_tombstone::{RangeTombstone, Readers};
 
-/// A mistake that a compaction could make, for the oracle to find.
+/// An injected compaction bug that the oracle must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Defect {
     None,
-    /// Drops what an open snapshot sees.
+    /// Drops entries that an open snapshot needs.
     ForgetsSnapshots,
-    /// Drops deletes although older changes lie below.
+    /// Drops deletes although lower levels have older changes.
     TakesEveryLevelForTheLowest,
-    /// Takes what will expire for expired.
+    /// Treats entries as expired 5 ms too early.
     RunsAhead,
-    /// Ends no range delete at the table's end.
+    /// Drops all range deletes of the inputs.
     LosesRangeDeletes,
 }
 
 #[derive(Clone, Debug)]
 enum Op {
     Put(Vec<u8>),
-    /// With milliseconds to live.
+    /// The key, and its time to live in milliseconds.
     PutExpiring(Vec<u8>, u64),
     Delete(Vec<u8>),
     DeleteRange(Vec<u8>, Vec<u8>),
@@ -41,7 +41,7 @@ enum Op {
     Release(Index),
     Wait(u64),
     Flush,
-    /// Merges so many of the newest sublevels of L0.
+    /// Merges this many of the newest sublevels of L0.
     CompactWithinL0(usize),
     CompactL0,
     CompactL1(Index),
@@ -68,7 +68,8 @@ fn any_op() -> impl Strategy<Value = Op> {
 
 type Tables = Vec<Arc<TestTable>>;
 
-/// A store without a log, and everything that was ever written to it.
+/// A store without a log. It records every write, so that the oracle can compute the expected
+/// reads.
 struct Store {
     defect: Defect,
     history: Vec<Entry>,
@@ -248,7 +249,8 @@ impl Store {
         self.l2 = insert(rest, outputs);
     }
 
-    /// What is wrong, if anything: what is seen at any snapshot, or how tables lie.
+    /// Checks the layout of each level, and the visible data at each snapshot and at the latest
+    /// write.
     fn check(&self) -> Result<(), String> {
         for level in self.l0.iter().chain([&self.l1, &self.l2]) {
             check_layout(level)?;
@@ -297,8 +299,8 @@ impl Store {
     }
 }
 
-/// The tables of `level` between the first and the last key of `picked`, and the others. One that lies
-/// in a gap of `picked` is among them, as an output may span the gap.
+/// Splits `level` into the tables that overlap the key range of `picked`, and the others. A table
+/// in a gap of `picked` counts as overlapping, because an output may span the gap.
 fn split_overlapping(level: &Tables, picked: &Tables) -> (Tables, Tables) {
     let start = picked.iter().map(|table| table.meta.smallest().user).min();
     let end = picked.iter().map(|table| table.meta.largest().user).max();
@@ -361,16 +363,16 @@ proptest! {
     // retain-1 to retain-4
     #[test]
     #[ignore = "slow"]
-    fn no_reader_sees_a_compaction(ops in proptest::collection::vec(any_op(), 0..150)) {
+    fn compactions_preserve_all_reads(ops in proptest::collection::vec(any_op(), 0..150)) {
         if let Err(wrong) = run_all(Defect::None, &ops) {
             prop_assert!(false, "{}", wrong);
         }
     }
 }
 
-/// The oracle above is only worth what it finds.
+/// Checks that the oracle of the previous test detects each injected bug.
 #[test]
-fn planted_defects_are_found() {
+fn injected_bugs_are_detected() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
 
@@ -407,7 +409,7 @@ fn range(start: &str, end: &str, seq: u64) -> RangeTombstone {
     }
 }
 
-/// What a compaction to the lowest level makes of these inputs.
+/// A compaction of the given inputs into the bottom level.
 struct Simple<'a> {
     entries: Vec<Entry>,
     ranges: Vec<RangeTombstone>,
@@ -477,7 +479,7 @@ fn users(table: &TestTable) -> String {
 }
 
 #[test]
-fn tables_end_when_full_but_never_within_a_key() {
+fn full_tables_are_cut_only_between_user_keys() {
     let mut entries = vec![put("a", 1)];
     entries.extend((2..=9).rev().map(|seq| put("b", seq)));
     entries.extend([put("c", 10), put("d", 11)]);
@@ -490,7 +492,7 @@ fn tables_end_when_full_but_never_within_a_key() {
 }
 
 #[test]
-fn tables_end_with_those_below_when_half_full_or_overlapping_too_much() {
+fn tables_are_cut_at_lower_level_boundaries_when_half_full_or_overlapping_too_much() {
     let entries: Vec<_> = ('a'..='z').map(|c| put(&c.to_string(), 1)).collect();
     let mut job = Simple::new(entries, Vec::new());
     let boundary = |key: &str, len| Boundary {
@@ -518,7 +520,7 @@ fn tables_end_with_those_below_when_half_full_or_overlapping_too_much() {
 }
 
 #[test]
-fn a_range_delete_is_shared_out_and_reaches_no_further_than_its_table() {
+fn range_delete_is_split_at_the_bounds_of_the_output_tables() {
     let mut job = Simple::new(vec![put("b", 9), put("m", 9)], vec![range("a", "z", 5)]);
     job.retention.older_below = &|_, _| true;
     job.cuts.target_len = 1;
@@ -533,7 +535,7 @@ fn a_range_delete_is_shared_out_and_reaches_no_further_than_its_table() {
 }
 
 #[test]
-fn a_range_delete_alone_is_cut_where_tables_below_begin() {
+fn range_delete_without_entries_is_cut_at_lower_level_boundaries() {
     let mut job = Simple::new(Vec::new(), vec![range("a", "z", 5)]);
     job.retention.older_below = &|_, _| true;
     job.cuts.overlap_max = 15;
@@ -553,7 +555,7 @@ fn a_range_delete_alone_is_cut_where_tables_below_begin() {
 }
 
 #[test]
-fn range_deletes_go_at_the_bottom_unless_a_snapshot_is_older() {
+fn range_deletes_are_dropped_at_the_bottom_unless_a_snapshot_is_older() {
     let job = || Simple::new(vec![put("b", 4)], vec![range("a", "z", 5)]);
     let (compacted, tables) = job().run();
     assert!(tables.is_empty());
@@ -578,7 +580,7 @@ fn range_deletes_go_at_the_bottom_unless_a_snapshot_is_older() {
 
 // retain-2, retain-3
 #[test]
-fn of_range_deletes_the_newest_stays_for_each_snapshot_that_sees_more() {
+fn only_the_newest_range_delete_visible_to_each_snapshot_is_kept() {
     let deletes = [2, 3, 5, 6, 8, 9].map(|seq| range("a", "z", seq));
     let deletes = deletes.into_iter().collect();
     let kept = |older_below: &dyn Fn(&[u8], &[u8]) -> bool| -> Vec<u64> {
@@ -595,7 +597,7 @@ fn of_range_deletes_the_newest_stays_for_each_snapshot_that_sees_more() {
 }
 
 #[test]
-fn what_is_dropped_is_counted_by_its_reason() {
+fn dropped_entries_are_counted_by_reason() {
     let entry = |user: String, kind, value: &[u8]| Entry {
         kind,
         value: value.to_vec(),
@@ -626,7 +628,7 @@ impl ExpiryFilter for ForgetUntil {
 
 // retain-4
 #[test]
-fn what_expired_loses_its_value_and_stays_until_the_filter_lets_it_go() {
+fn expired_entry_becomes_a_tombstone_until_the_filter_allows_dropping_it() {
     let expiring = |user: &str, deadline: u64| Entry {
         kind: Kind::PutExpiring,
         value: [&deadline.to_le_bytes()[..], b"value"].concat(),
@@ -681,7 +683,7 @@ impl ExpiryFilter for KeepUntil {
 
 // retain-4
 #[test]
-fn what_expired_keeps_its_value_where_the_filter_says_so() {
+fn expired_entry_keeps_its_value_if_the_filter_keeps_values() {
     let expiring = Entry {
         kind: Kind::PutExpiring,
         value: [&100_u64.to_le_bytes()[..], b"value"].concat(),
@@ -699,7 +701,7 @@ fn what_expired_keeps_its_value_where_the_filter_says_so() {
 
 // job-1
 #[test]
-fn whatever_fails_leaves_no_table_behind() {
+fn failed_or_cancelled_compaction_leaves_no_table() {
     let entries: Vec<_> = ('a'..='z').map(|c| put(&c.to_string(), 1)).collect();
     for fail_at in 0..3 {
         let mut job = Simple::new(entries.clone(), Vec::new());
@@ -740,7 +742,7 @@ fn whatever_fails_leaves_no_table_behind() {
 }
 
 #[test]
-fn an_entry_that_comes_twice_is_kept_once() {
+fn duplicate_entry_is_written_once() {
     let (_, tables) = Simple::new(vec![put("a", 1), put("a", 1)], Vec::new()).run();
     assert_eq!(tables[0].entries[..], [put("a", 1)]);
 }

@@ -11,7 +11,7 @@ use crate::iter::testing::{Entry, TestRun, VecCursor, any_entries, any_key, visi
 use crate::iter::{LevelCursor, MergeCursor};
 use crate::range_tombstone::RangeTombstone;
 
-/// Stands still, and counts how often it is asked.
+/// A frozen clock that counts how often it is read.
 #[derive(Debug, Default)]
 struct StoppedClock {
     now: UnixMillis,
@@ -40,7 +40,7 @@ fn whole_view(at: u64) -> View {
     }
 }
 
-/// What must be seen, computed the slow way.
+/// A simple reference implementation of the visible entries and of the cursor's position.
 struct Model {
     shown: BTreeMap<Vec<u8>, (Vec<u8>, Option<UnixMillis>)>,
     at: Option<Vec<u8>>,
@@ -113,8 +113,8 @@ fn any_bound() -> impl Strategy<Value = Bound<Vec<u8>>> {
     ]
 }
 
-/// Changes from `any_entries` have sequence numbers from 1 without gaps: every tenth or so is made a
-/// range delete instead, so that numbers stay unique.
+/// Builds range deletes from `ranges`, and removes the entries that have the same sequence numbers.
+/// This is needed because `any_entries` uses every sequence number from 1 on.
 fn split_ranges(
     entries: Vec<Entry>,
     ranges: &[(u64, Vec<u8>, Vec<u8>)],
@@ -132,7 +132,7 @@ fn split_ranges(
     (entries, tombstones)
 }
 
-/// Two plain sources and two levels; each change lies in one of them.
+/// Distributes the entries over two in-memory cursors and two levels, and merges those.
 fn sources(entries: &[Entry], places: &[usize], table_len: usize) -> MergeCursor {
     let mut dealt = vec![Vec::new(); 4];
     for (entry, place) in entries.iter().zip(places) {
@@ -154,7 +154,7 @@ proptest! {
     // visible-1, visible-2
     #[test]
     #[ignore = "slow"]
-    fn shows_what_the_model_shows(
+    fn visible_cursor_matches_the_model(
         entries in any_entries(0..120),
         ranges in proptest::collection::vec((1..120_u64, any_key(), any_key()), 0..6),
         places in proptest::collection::vec(0..4_usize, 120),
@@ -212,7 +212,7 @@ fn entry(user: &str, seq: u64, kind: Kind, value: &[u8]) -> Entry {
     }
 }
 
-/// Counts the moves of what it wraps, and the searches among them.
+/// Wraps a cursor, and counts all its moves (field 1) and its calls of `seek` (field 2).
 struct Counted<C>(C, u32, u32);
 
 macro_rules! counted {
@@ -247,7 +247,7 @@ impl<C: Cursor> Cursor for Counted<C> {
 }
 
 #[test]
-fn deleted_keys_with_few_changes_cost_no_search() {
+fn deleted_keys_with_few_versions_are_skipped_without_a_seek() {
     let changes = |n: u32| {
         let user = format!("{n:04}");
         [
@@ -263,7 +263,7 @@ fn deleted_keys_with_few_changes_cost_no_search() {
 }
 
 #[test]
-fn keys_that_came_behind_the_moment_cost_no_search() {
+fn keys_newer_than_the_snapshot_are_skipped_without_a_seek() {
     let change = |n: u32| entry(&format!("{n:04}"), 10, Kind::Put, b"x");
     let counted = Counted(VecCursor::new((0..1000).map(change).collect()), 0, 0);
     let mut cursor = VisibleCursor::new(counted, whole_view(9));
@@ -273,7 +273,7 @@ fn keys_that_came_behind_the_moment_cost_no_search() {
 }
 
 #[test]
-fn many_changes_of_one_key_cost_one_search() {
+fn many_versions_of_one_key_are_skipped_in_few_moves() {
     let mut entries: Vec<_> = (1..=1000)
         .rev()
         .map(|n| entry("b", n, Kind::Put, b"x"))
@@ -305,7 +305,7 @@ fn many_changes_of_one_key_cost_one_search() {
 }
 
 #[test]
-fn a_wide_range_delete_is_passed_over_in_both_directions() {
+fn wide_range_delete_is_skipped_in_both_directions() {
     let key = |n: u64| format!("{n:05}");
     let entries: Vec<_> = (0..10_000)
         .map(|n| entry(&key(n), n + 1, Kind::Put, b"x"))
@@ -352,7 +352,7 @@ fn the_clock_is_read_once_and_only_if_something_may_expire() {
 }
 
 #[test]
-fn a_deadline_cut_short_is_corruption() {
+fn truncated_expiry_time_is_corruption() {
     let entries = vec![entry("a", 1, Kind::PutExpiring, b"short")];
     let mut cursor = VisibleCursor::new(VecCursor::new(entries), whole_view(9));
     assert!(matches!(cursor.seek_to_first(), Err(Error::Corruption(_))));
@@ -362,7 +362,7 @@ fn a_deadline_cut_short_is_corruption() {
 }
 
 #[test]
-fn a_failed_move_shows_nothing_until_the_next_search() {
+fn failed_move_invalidates_the_cursor_until_the_next_seek() {
     let entries: Vec<_> = (1..9)
         .map(|n| entry(&n.to_string(), n, Kind::Put, b""))
         .collect();

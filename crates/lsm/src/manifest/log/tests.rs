@@ -39,14 +39,14 @@ fn show(state: &State) -> String {
     format!("{state:?}")
 }
 
-/// The state as it would be if the file's numbers had not gone on since.
+/// Formats the state without its next file number, which can advance without an edit.
 fn show_but_numbers(state: &State) -> String {
     let mut state = state.clone();
     state.next_file = FileNumber::default();
     show(&state)
 }
 
-/// A manifest of four records; its bytes, and the state after each record.
+/// Returns the bytes of a manifest with four records, and the state after each record.
 fn four_records() -> (Vec<u8>, Vec<String>) {
     let directory = tempfile::tempdir().unwrap();
     let mut manifest = Manifest::create(disk(), directory.path(), 77).unwrap();
@@ -65,7 +65,7 @@ fn four_records() -> (Vec<u8>, Vec<String>) {
 }
 
 #[test]
-fn what_was_appended_is_there_after_opening() {
+fn appended_edits_survive_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let mut manifest = Manifest::create(disk(), directory.path(), 77).unwrap();
     manifest.append(&[create_keyspace(), add(40)]).unwrap();
@@ -85,7 +85,7 @@ fn what_was_appended_is_there_after_opening() {
 }
 
 #[test]
-fn manifest_frame_1_any_one_changed_byte_changes_nothing() {
+fn manifest_frame_1_single_corrupt_byte_is_reported_and_loses_no_edit() {
     let (bytes, states) = four_records();
     let path = Path::new("MANIFEST-000001");
     for at in 0..bytes.len() {
@@ -100,7 +100,7 @@ fn manifest_frame_1_any_one_changed_byte_changes_nothing() {
 }
 
 #[test]
-fn a_file_cut_anywhere_says_what_it_said_at_some_time() {
+fn truncated_manifest_replays_to_an_earlier_state_or_is_corrupt() {
     let (bytes, states) = four_records();
     let mut reached = 0;
     for cut in 0..=bytes.len() {
@@ -120,7 +120,7 @@ fn a_file_cut_anywhere_says_what_it_said_at_some_time() {
 }
 
 #[test]
-fn manifest_frame_2_damage_in_the_middle_is_named_and_never_skipped() {
+fn manifest_frame_2_lost_record_before_the_tail_is_an_error_with_its_offset() {
     let (bytes, states) = four_records();
     let path = Path::new("m");
     let (_, mut records) = Records::begin(&bytes).unwrap();
@@ -184,7 +184,7 @@ fn manifest_3_damage_is_healed_by_the_next_append() {
 }
 
 #[test]
-fn a_long_log_becomes_a_checkpoint() {
+fn large_manifest_is_replaced_by_a_checkpoint() {
     let directory = tempfile::tempdir().unwrap();
     let mut manifest = Manifest::create(disk(), directory.path(), 1).unwrap();
     let first = manifest.path.clone();
@@ -210,7 +210,7 @@ fn a_long_log_becomes_a_checkpoint() {
 }
 
 #[test]
-fn small_changes_go_on_where_a_checkpoint_does_not_fit() {
+fn appends_continue_when_a_checkpoint_does_not_fit() {
     let disk = FaultyDisk::new(3);
     let here = Path::new("store");
     disk.create_dir_all(here).unwrap();
@@ -229,7 +229,7 @@ fn small_changes_go_on_where_a_checkpoint_does_not_fit() {
         manifest.append(&[create(id)]).unwrap();
         id += 1;
     }
-    // Every new file is refused, as on a disk with room for a record only.
+    // Fail the creation of every file, as on a disk that has space only for a record.
     let none = Failure::for_good(Class::Only(Operation::Create), 1, Fault::NoSpace);
     disk.set_plan(FaultPlan::fail(none));
     let first = manifest.path.clone();
@@ -248,7 +248,7 @@ fn small_changes_go_on_where_a_checkpoint_does_not_fit() {
 }
 
 #[test]
-fn a_directory_without_current_is_empty_or_half_a_copy() {
+fn directory_without_current_is_not_found_if_empty_and_corrupt_if_it_has_data() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let open = || Manifest::open(disk(), here).map(|_| ()).unwrap_err();
@@ -256,7 +256,7 @@ fn a_directory_without_current_is_empty_or_half_a_copy() {
     let absent = Manifest::open(disk(), &here.join("absent")).unwrap_err();
     assert!(matches!(absent, Error::NotFound { .. }));
 
-    // As a crash while the store is made leaves it.
+    // A crash during the creation of a store can leave a manifest without `CURRENT`.
     let manifest = Manifest::create(disk(), here, u128::MAX).unwrap();
     disk().remove_file(&here.join(CURRENT)).unwrap();
     assert!(matches!(open(), Error::NotFound { .. }));
@@ -290,7 +290,7 @@ fn a_directory_without_current_is_empty_or_half_a_copy() {
 }
 
 #[test]
-fn numbers_pass_by_every_name_in_the_directory() {
+fn new_file_numbers_exceed_those_of_all_files_in_the_directory() {
     let directory = tempfile::tempdir().unwrap();
     drop(Manifest::create(disk(), directory.path(), 1).unwrap());
     let orphan = FileNumber::new(500);
@@ -301,7 +301,7 @@ fn numbers_pass_by_every_name_in_the_directory() {
 }
 
 #[test]
-fn another_format_is_refused() {
+fn newer_format_is_rejected() {
     let header = Header {
         format: 6,
         key_id: 0,
@@ -319,7 +319,7 @@ fn another_format_is_refused() {
 }
 
 #[test]
-fn arbitrary_damage_is_an_error_or_a_state() {
+fn arbitrary_corruption_does_not_panic() {
     let (bytes, _) = four_records();
     for step in 1..bytes.len() {
         let mut damaged = bytes.clone();
@@ -341,8 +341,8 @@ fn arbitrary_damage_is_an_error_or_a_state() {
     }
 }
 
-/// Makes a store and changes it, a checkpoint included; says after which state each change was
-/// acknowledged, and ends where the disk does.
+/// Creates a manifest and appends enough edits to cause a checkpoint. Records the state after each
+/// acknowledged change, and stops at the first error.
 fn workload(disk: &FaultyDisk, acknowledged: &mut Vec<String>) -> Result<()> {
     let here = Path::new("store");
     disk.create_dir_all(here)
@@ -371,8 +371,9 @@ fn workload(disk: &FaultyDisk, acknowledged: &mut Vec<String>) -> Result<()> {
     Ok(())
 }
 
-/// Crashes the workload at every operation, and what was recovered again, under a plan that may hold
-/// a planted defect. How often something acknowledged was lost, or something came up that never was.
+/// Crashes the workload at every disk operation, and crashes each recovered manifest again. `plan`
+/// may inject a disk bug. Returns the number of runs that lost an acknowledged change or recovered
+/// a state that never existed.
 fn violations(plan: &FaultPlan) -> usize {
     let disk = FaultyDisk::new(0);
     let mut states = Vec::new();
@@ -394,7 +395,8 @@ fn violations(plan: &FaultPlan) -> usize {
     crashes.filter(violates).count()
 }
 
-/// Opens what a crash left; `None` where that shows a state it must not, now or after more crashes.
+/// Opens the manifest after a crash. Returns `None` if its state is not allowed, either now or
+/// after further crashes.
 fn recovery(disk: &FaultyDisk, states: &[String], acknowledged: usize) -> Option<()> {
     let open = || Manifest::open(Arc::new(disk.clone()), Path::new("store"));
     let found = match open() {
@@ -404,7 +406,7 @@ fn recovery(disk: &FaultyDisk, states: &[String], acknowledged: usize) -> Option
     };
     let at = states.iter().position(|state| *state == found)?;
     let allowed = acknowledged.max(1) - 1..=acknowledged;
-    // INVARIANT manifest-2: what was opened stays.
+    // INVARIANT manifest-2: a state that an open has returned survives the next crash.
     disk.crash(CrashMode::Subset);
     let mut manifest = open().ok()?;
     let again = show_but_numbers(manifest.state());
@@ -417,13 +419,13 @@ fn recovery(disk: &FaultyDisk, states: &[String], acknowledged: usize) -> Option
 
 #[test]
 #[ignore = "slow"]
-fn manifest_1_and_2_whatever_is_lost_in_a_crash_was_not_acknowledged() {
+fn manifest_1_and_2_crash_loses_no_acknowledged_edit() {
     assert_eq!(violations(&FaultPlan::default()), 0);
 }
 
 #[test]
 #[ignore = "slow"]
-fn planted_defects_are_found() {
+fn crash_test_detects_ignored_syncs() {
     let disk = FaultyDisk::new(0);
     workload(&disk, &mut Vec::new()).unwrap();
     let manifests = disk
@@ -449,7 +451,7 @@ fn planted_defects_are_found() {
 }
 
 #[test]
-fn a_full_disk_refuses_a_change_and_takes_it_later() {
+fn append_fails_on_a_full_disk_and_succeeds_later() {
     let disk = FaultyDisk::new(3);
     let here = Path::new("");
     let mut manifest = Manifest::create(Arc::new(disk.clone()), here, 1).unwrap();
@@ -470,9 +472,9 @@ fn a_full_disk_refuses_a_change_and_takes_it_later() {
     assert_eq!(show(reopened.state()), show(manifest.state()));
 }
 
-/// The checkpoint that a torn tail asks for meets a full disk in each of its calls.
+/// A torn tail forces a checkpoint. Each of its disk calls in turn fails with a full disk.
 #[test]
-fn a_disk_that_fills_up_in_a_checkpoint_leaves_the_old_file_in_force() {
+fn checkpoint_that_fails_on_a_full_disk_keeps_the_old_manifest_current() {
     let here = Path::new("");
     let mut refused = 0;
     for n in 1..20 {
@@ -501,7 +503,7 @@ fn a_disk_that_fills_up_in_a_checkpoint_leaves_the_old_file_in_force() {
             let failed = trace.iter().find(is_full).unwrap();
             let switch = [Operation::Rename, Operation::SyncDir];
             assert!(switch.contains(&failed.operation), "{failed}");
-            continue; // the outcome is open
+            continue; // the outcome is unknown
         }
         refused += 1;
         assert_eq!((show(manifest.state()), &manifest.path), (before, &path));
@@ -514,7 +516,7 @@ fn a_disk_that_fills_up_in_a_checkpoint_leaves_the_old_file_in_force() {
 }
 
 #[test]
-fn manifest_2_after_a_failed_sync_nothing_is_taken_and_what_is_opened_stays() {
+fn manifest_2_failed_sync_rejects_later_appends_and_the_reopened_state_is_durable() {
     for seed in 0..50 {
         let disk = FaultyDisk::new(seed);
         let here = Path::new("");

@@ -5,7 +5,7 @@ use crate::key::{InternalKey, Kind, SeqNo};
 use crate::manifest::testing::{meta, of};
 use crate::sstable::TableMeta;
 
-/// A key that shares its beginning with many others, so that fences are put to the test.
+/// Returns a key that shares a prefix with many others, in order to exercise the fences.
 fn key(n: u8) -> Vec<u8> {
     let mut key = b"common/".to_vec();
     key.extend(std::iter::repeat_n(b'x', usize::from(n % 3) * 4));
@@ -13,7 +13,7 @@ fn key(n: u8) -> Vec<u8> {
     key
 }
 
-/// Bounds of a table as positions among keys in order, and whether the end is excluded.
+/// The bounds of a table as indexes into the sorted keys, and whether the end is excluded.
 #[derive(Clone, Debug)]
 struct Span {
     from: usize,
@@ -62,11 +62,11 @@ impl Span {
     }
 }
 
-/// Spans that do not overlap, for a level; what does not fit is left out.
+/// Returns non-overlapping spans for one level. Omits each span that overlaps an earlier one.
 fn apart(spans: Vec<Span>) -> Vec<Span> {
     let mut level: Vec<Span> = Vec::new();
     for span in spans {
-        // Bounds are compared as keys: an excluded end may equal the next beginning, not lie behind.
+        // Bounds are compared as keys: an excluded end may equal the next start, but not exceed it.
         if !level.iter().any(|other| other.overlaps(&span)) {
             level.push(span);
         }
@@ -81,11 +81,12 @@ fn numbers<'a>(tables: impl Iterator<Item = &'a Arc<Table>>) -> Vec<u64> {
 proptest! {
     #[test]
     #[ignore = "slow"]
-    fn levels_2_queries_give_what_a_walk_over_all_tables_gives(
+    fn levels_2_queries_match_a_linear_search_of_all_tables(
         l0 in prop::collection::vec(any_span(), 0..12),
         lower in prop::collection::vec((1..7usize, prop::collection::vec(any_span(), 0..12)), 0..6),
     ) {
-        // Number, level, span; higher numbers are newer, and a level is older than the one above.
+        // Each item is a table's number, level and span. Higher numbers are newer, and each level
+        // is older than the one above it.
         let mut all: Vec<(u64, usize, Span)> = Vec::new();
         let mut lower = lower;
         lower.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
@@ -141,7 +142,7 @@ proptest! {
     }
 
     #[test]
-    fn changes_one_after_another_end_where_loading_does(
+    fn incremental_changes_give_the_same_version_as_loading(
         steps in prop::collection::vec((0..7usize, any_span(), any::<prop::sample::Index>()), 1..40),
     ) {
         let mut version = Version::default();
@@ -177,7 +178,7 @@ proptest! {
 }
 
 #[test]
-fn levels_1_tables_that_share_a_key_are_refused_and_touching_ends_are_not() {
+fn levels_1_overlapping_tables_are_rejected_but_an_excluded_end_may_touch() {
     let bounds =
         |number, from: &[u8], to: &[u8]| meta(number, [from, to], [number * 2, number * 2]);
     let load = |level: usize, metas: [TableMeta; 2]| {

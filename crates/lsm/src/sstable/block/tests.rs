@@ -35,7 +35,7 @@ fn current(cursor: &BlockCursor) -> Option<(Vec<u8>, u64, Vec<u8>)> {
     })
 }
 
-/// Sorted as internal keys, each once, over few user keys.
+/// Generates distinct entries in internal key order, with few different user keys.
 fn entries() -> impl Strategy<Value = Entries> {
     let user = prop_oneof![
         proptest::collection::vec(0u8..3, 0..6),
@@ -76,7 +76,7 @@ proptest! {
     }
 
     #[test]
-    fn walks_in_both_directions_meet_every_entry(entries in entries(), interval in 1usize..20, steps in proptest::collection::vec(any::<bool>(), 0..60)) {
+    fn cursor_visits_every_entry_in_both_directions(entries in entries(), interval in 1usize..20, steps in proptest::collection::vec(any::<bool>(), 0..60)) {
         let mut cursor = cursor_over(build(&entries, interval));
         cursor.seek_to_first().unwrap();
         for entry in &entries {
@@ -90,7 +90,7 @@ proptest! {
             cursor.prev().unwrap();
         }
         prop_assert!(!cursor.valid());
-        // Back and forth from the middle.
+        // Move randomly in both directions, starting in the middle.
         let mut at = entries.len() / 2;
         let middle = InternalKey::new(&entries[at].0, SeqNo::new(entries[at].1), Kind::Put);
         cursor.seek(middle).unwrap();
@@ -108,12 +108,12 @@ proptest! {
 }
 
 #[test]
-fn buckets_that_several_keys_share_still_lead_to_each() {
+fn keys_that_collide_in_a_hash_bucket_are_all_found() {
     let entries: Entries = (0..120u32)
         .map(|n| (n.to_be_bytes().to_vec(), 1, vec![b'v'; 20]))
         .collect();
     let mut builder = DataBlockBuilder::new(4);
-    // One hash for all: the bucket says "several", and the search goes by order.
+    // Give all keys one hash. The bucket then marks a collision, and gets search by key order.
     for (user, seq, value) in &entries {
         builder.add(
             InternalKey::new(user, SeqNo::new(*seq), Kind::Put),
@@ -132,7 +132,7 @@ fn buckets_that_several_keys_share_still_lead_to_each() {
 }
 
 #[test]
-fn only_blocks_with_a_choice_of_restart_points_have_buckets() {
+fn only_blocks_with_2_to_253_restart_points_have_hash_buckets() {
     let entries = |count: u32| {
         (0..count)
             .map(|n| (n.to_be_bytes().to_vec(), 1, vec![]))
@@ -150,7 +150,7 @@ fn only_blocks_with_a_choice_of_restart_points_have_buckets() {
 }
 
 #[test]
-fn large_entries_are_restart_points_each() {
+fn each_large_entry_is_a_restart_point() {
     let entries: Entries = (0..4u8).map(|n| (vec![n; 16], 1, vec![n; 1000])).collect();
     let block = DataBlock::parse(Payload::from(build(&entries, 16))).unwrap();
     assert_eq!(block.restarts, 4);

@@ -19,7 +19,7 @@ fn user() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn a_separator_stands_between_its_blocks(a in user(), b in user(), seq_a in 0u64..9, seq_b in 0u64..9) {
+    fn separator_sorts_between_adjacent_blocks(a in user(), b in user(), seq_a in 0u64..9, seq_b in 0u64..9) {
         let (a, b) = (key(&a, seq_a), key(&b, seq_b));
         prop_assume!(a != b);
         let (last, next) = (a.min(b), a.max(b));
@@ -71,7 +71,7 @@ fn separators_are_short() {
 }
 
 #[test]
-fn index_blocks_of_odd_shape_are_refused() {
+fn malformed_index_blocks_are_rejected() {
     let mut builder = IndexBuilder::new(32);
     builder.add(b"apple", 0, 50);
     builder.add(b"apricot", 0, 90);

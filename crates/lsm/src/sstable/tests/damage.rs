@@ -41,7 +41,7 @@ fn small_table(compression: Compression) -> (Arc<FaultyDisk>, Vec<Entry>) {
     (disk, entries)
 }
 
-/// Asks everything; every answer that is not an error must be right.
+/// Reads the table in every way. Each read must return an error or the correct result.
 fn ask(disk: &FaultyDisk, entries: &[Entry]) -> Result<()> {
     let table = open(disk)?;
     let covering = table
@@ -71,7 +71,7 @@ fn ask(disk: &FaultyDisk, entries: &[Entry]) -> Result<()> {
             failure = Some(error);
         }
     }
-    // Of all the ways to read, only this one looks at every byte.
+    // Only `verify` checks every byte, so it must fail whenever another read fails.
     match (failure, table.verify()) {
         (Some(_), Ok(())) => panic!("what verify passes can be read"),
         (_, verified) => verified,
@@ -117,7 +117,7 @@ fn salvaged(disk: &FaultyDisk) -> (Vec<Entry>, Salvaged) {
 
 #[test]
 #[ignore = "slow"]
-fn every_flipped_byte_is_an_error_or_the_right_answer() {
+fn every_flipped_byte_is_detected_and_never_misread() {
     for compression in COMPRESSIONS {
         let (disk, entries) = small_table(compression);
         let sound = disk.read_file(PATH).unwrap();
@@ -133,7 +133,7 @@ fn every_flipped_byte_is_an_error_or_the_right_answer() {
 }
 
 #[test]
-fn every_flipped_byte_costs_a_salvage_one_block() {
+fn salvage_loses_at_most_one_block_per_flipped_byte() {
     let (disk, entries) = small_table(Compression::Lz4);
     let sound = disk.read_file(PATH).unwrap();
     let (all, whole) = salvaged(&disk);
@@ -162,7 +162,7 @@ fn every_flipped_byte_costs_a_salvage_one_block() {
 
 #[test]
 #[ignore = "slow"]
-fn a_file_cut_anywhere_or_grown_is_found_out_and_salvaged() {
+fn truncated_or_extended_file_is_detected_and_salvaged() {
     for compression in COMPRESSIONS {
         let (disk, entries) = small_table(compression);
         let sound = disk.read_file(PATH).unwrap();
@@ -189,7 +189,7 @@ fn a_file_cut_anywhere_or_grown_is_found_out_and_salvaged() {
 }
 
 #[test]
-fn blocks_read_from_the_wrong_place_are_found_out() {
+fn misplaced_blocks_are_detected() {
     let (disk, entries) = small_table(Compression::None);
     let sound = disk.read_file(PATH).unwrap();
     let table = open(&disk).unwrap();
@@ -215,12 +215,12 @@ fn blocks_read_from_the_wrong_place_are_found_out() {
     assert_eq!(corruption.offset, handles[one].offset);
     let (saved, report) = salvaged(&disk);
     assert!(saved.is_sorted_by(|a, b| key(a) < key(b)) && saved.len() < entries.len());
-    // Nothing between them makes two gaps of one.
+    // If the two blocks are adjacent, they are reported as one gap.
     assert_eq!(report.lost[0].bytes.start, handles[one].offset);
     let last = report.lost.last().unwrap();
     assert_eq!(last.bytes.end, handles[other].end());
 
-    // A whole file under another's name.
+    // An intact file must be rejected under another file number.
     disk.write_file(PATH, sound);
     let other = TableReader::open(
         &*disk,
@@ -232,7 +232,7 @@ fn blocks_read_from_the_wrong_place_are_found_out() {
 }
 
 #[test]
-fn a_missing_file_and_a_later_format_are_named() {
+fn missing_file_and_newer_format_give_specific_errors() {
     let disk = disk();
     let Err(Error::Corruption(missing)) = open(&disk) else {
         panic!("there is no file");
@@ -258,7 +258,7 @@ fn a_missing_file_and_a_later_format_are_named() {
 }
 
 #[test]
-fn reads_that_go_wrong_are_errors_or_right_answers() {
+fn faulty_reads_give_an_error_or_the_correct_result() {
     for seed in 0..200usize {
         let (sound, entries) = small_table(COMPRESSIONS[seed % 3]);
         let disk = sound.image(seed as u64);
@@ -289,7 +289,7 @@ fn reads_that_go_wrong_are_errors_or_right_answers() {
 }
 
 #[test]
-fn no_failed_write_or_sync_makes_a_table() {
+fn failed_create_write_or_sync_fails_the_table_writer() {
     let entries = small_entries();
     let attempt = |disk: &Arc<FaultyDisk>| -> Result<TableMeta> {
         let shared: Arc<dyn Disk> = disk.clone();
@@ -317,7 +317,7 @@ fn no_failed_write_or_sync_makes_a_table() {
 }
 
 #[test]
-fn a_part_that_cannot_be_read_costs_a_salvage_only_that_part() {
+fn salvage_loses_only_the_unreadable_part() {
     let disk = disk();
     let entries: Vec<Entry> = (0..50u8)
         .map(|n| (vec![n], 1, Kind::Put, vec![n; 1000]))
@@ -327,7 +327,8 @@ fn a_part_that_cannot_be_read_costs_a_salvage_only_that_part() {
         ..options()
     };
     write(&disk, options, &entries, &[]);
-    // The first read is the header's, the second the whole window's; then it goes by pieces.
+    // Salvage reads the header first and the whole window second. If that fails, it reads the
+    // window in pieces.
     let read = Class::Only(Operation::Read);
     disk.set_plan(FaultPlan {
         failures: vec![
@@ -343,7 +344,7 @@ fn a_part_that_cannot_be_read_costs_a_salvage_only_that_part() {
 }
 
 #[test]
-fn noise_is_no_table() {
+fn arbitrary_bytes_are_not_accepted_as_a_table() {
     let noise: Vec<u8> = (0..2000u64)
         .flat_map(|n| xxhash_rust::xxh3::xxh3_64(&n.to_le_bytes()).to_le_bytes())
         .collect();
@@ -356,7 +357,7 @@ fn noise_is_no_table() {
 proptest! {
     #![proptest_config(cases(200))]
     #[test]
-    fn what_passes_its_checksum_and_makes_no_sense_is_refused(
+    fn edited_table_with_valid_checksums_does_not_panic(
         edits in proptest::collection::vec(any::<u8>(), 6..60),
         compression in proptest::sample::select(&COMPRESSIONS[..]),
     ) {
@@ -366,7 +367,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_payloads_are_read_or_refused(payload in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_payloads_do_not_panic(payload in proptest::collection::vec(any::<u8>(), 0..200)) {
         fuzz::payload(&payload);
         fuzz::value_log(&payload);
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::cursor::{BlockRead, Cursor, ReadTier};
 use crate::error::Error;
 
-/// What a get at `at` must return.
+/// Returns the entry that a get at sequence number `at` must find.
 fn expected<'e>(entries: &'e [Entry], user: &[u8], at: u64) -> Option<&'e Entry> {
     entries
         .iter()
@@ -135,7 +135,7 @@ proptest! {
     #![proptest_config(cases(48))]
     #[test]
     #[ignore = "slow"]
-    fn a_table_is_a_sorted_map(
+    fn table_matches_a_sorted_map(
         drawn in proptest::collection::vec((user_key(), 0u64..40, kind_and_value()), 1..120),
         absent in proptest::collection::vec((user_key(), 0u64..40), 0..10),
         options in some_options(),
@@ -159,7 +159,7 @@ proptest! {
     }
 }
 
-/// Enough for several index partitions.
+/// Returns enough entries for several index partitions.
 fn many_entries() -> Vec<Entry> {
     let mut entries: Vec<Entry> = (0..3000u32)
         .map(|n| {
@@ -176,7 +176,7 @@ fn many_entries() -> Vec<Entry> {
 }
 
 #[test]
-fn several_index_partitions_are_one_table() {
+fn reads_work_across_several_index_partitions() {
     let disk = disk();
     let entries = many_entries();
     write(
@@ -217,7 +217,7 @@ fn several_index_partitions_are_one_table() {
 }
 
 #[test]
-fn changes_to_one_key_go_on_over_many_blocks() {
+fn versions_of_one_key_can_span_many_blocks() {
     let disk = disk();
     let entries: Vec<Entry> = (0..500u64)
         .rev()
@@ -245,7 +245,7 @@ fn changes_to_one_key_go_on_over_many_blocks() {
 }
 
 #[test]
-fn the_longest_keys_and_long_values_and_the_empty_key_are_entries_like_others() {
+fn longest_keys_large_values_and_the_empty_key_are_read_back() {
     for compression in [Compression::None, Compression::Lz4, Compression::Zstd(1)] {
         let disk = disk();
         let noise: Vec<u8> = (0..1 << 17u64)
@@ -289,7 +289,7 @@ fn the_longest_keys_and_long_values_and_the_empty_key_are_entries_like_others() 
 }
 
 #[test]
-fn range_deletes_widen_the_bounds_and_may_stand_alone() {
+fn range_deletes_widen_the_table_bounds_and_need_no_point_entries() {
     let disk_a = disk();
     let alone = [
         tombstone(b"d", b"f", 5),
@@ -370,7 +370,7 @@ fn reads_limited_to_memory_do_not_touch_the_disk() {
 }
 
 #[test]
-fn the_filter_passes_over_most_absent_keys() {
+fn filter_rejects_most_absent_keys() {
     let disk = disk();
     let entries = many_entries();
     write(&disk, options(), &entries, &[]);
@@ -387,7 +387,7 @@ fn the_filter_passes_over_most_absent_keys() {
 
 #[test]
 #[should_panic(expected = "entries come in order")]
-fn entries_out_of_order_are_our_mistake() {
+fn adding_entries_out_of_order_panics() {
     let mut writer = TableWriter::create(disk(), Path::new(PATH), NUMBER, options(), 0).unwrap();
     writer
         .add(InternalKey::new(b"b", SeqNo::new(1), Kind::Put), b"")

@@ -16,7 +16,7 @@ fn calls_of(log: &mut Log, act: impl FnOnce(&mut Log)) -> Vec<Operation> {
 }
 
 #[test]
-fn wal_5_a_synced_group_is_one_direct_write_unless_buffered_ones_wait() {
+fn wal_5_synced_group_is_one_direct_write_unless_buffered_groups_are_unsynced() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     let put = |log: &mut Log| log.put_bytes(100, Synced);
     log.put_bytes(100, Buffered);
@@ -35,7 +35,7 @@ fn buffered_groups_fill_new_pages_once() {
 }
 
 #[test]
-fn a_sync_leaves_out_the_segments_that_were_released_and_no_others() {
+fn sync_skips_only_released_segments() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     for _ in 0..2 {
         log.put_bytes(100, Buffered);
@@ -51,7 +51,7 @@ fn a_sync_leaves_out_the_segments_that_were_released_and_no_others() {
 }
 
 #[test]
-fn wal_6_what_is_doubtful_is_written_again_in_one_piece_and_what_is_sealed_only_read() {
+fn wal_6_recovery_rewrites_unsynced_frames_in_one_write_and_only_reads_sealed_ones() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     for _ in 0..3 {
         log.put_bytes(1000, Buffered);
@@ -65,7 +65,7 @@ fn wal_6_what_is_doubtful_is_written_again_in_one_piece_and_what_is_sealed_only_
 }
 
 #[test]
-fn a_segment_is_filled_for_syncs_or_where_room_cannot_be_taken_otherwise() {
+fn new_segment_is_zero_filled_only_for_synced_writes_or_without_preallocation() {
     let writes_of_the_next = |first, fault: Option<Fault>| {
         let mut log = Log::of_segments(SEGMENT_LEN);
         log.put_bytes(100, first);

@@ -5,10 +5,10 @@ use super::*;
 
 const SECTOR: usize = 512;
 
-/// Attacks wal-7: whatever byte is flipped, and wherever the log ends.
+/// Tests wal-7 for every flipped byte, and for each way in which a log can end.
 #[test]
 #[ignore = "slow"]
-fn every_flipped_byte_of_a_log_is_mended() {
+fn every_flipped_byte_of_a_log_is_corrected() {
     let closed = || {
         let mut log = small_log();
         log.writer.close(1).unwrap();
@@ -48,7 +48,7 @@ fn every_flipped_byte_of_a_log_is_mended() {
                 let (file, offset) = (&found.file, found.offset);
                 assert_eq!((file, offset), (&segment.path, at as u64), "{context}");
                 assert_eq!(found.kind, CorruptionKind::ChangedByte);
-                // From now on it is as it was written.
+                // The correction is durable: the file again has its original contents.
                 image.crash(CrashMode::LoseAll);
                 assert_eq!(image.read_file(file), log.disk.read_file(file), "{context}");
                 assert_eq!(replay(image, &log.live()).unwrap().1, sound, "{context}");
@@ -65,9 +65,9 @@ fn every_flipped_byte_of_a_log_is_mended() {
     }
 }
 
-/// Also where nothing is written again otherwise.
+/// Recovery writes the correction even to a sealed segment, which it otherwise only reads.
 #[test]
-fn a_flipped_byte_before_a_seal_is_mended() {
+fn flipped_byte_before_a_seal_is_corrected_on_disk() {
     let mut log = small_log();
     log.sync().unwrap();
     let mut live = log.live();
@@ -82,8 +82,9 @@ fn a_flipped_byte_before_a_seal_is_mended() {
     assert_eq!(log.disk.read_file(path), before);
 }
 
-/// Two bytes of one frame cannot be told. Then it is an error where anything says that the frame was
-/// durable, and else taken for what a crash cut off, and told where it can be seen.
+/// Two corrupt bytes in one frame cannot be corrected. If the frame is known to be durable,
+/// recovery fails. Otherwise it treats the frame as a torn tail, and reports that if it recognizes
+/// the frame.
 #[test]
 #[ignore = "slow"]
 fn two_flipped_bytes_are_an_error_or_a_reported_prefix() {
@@ -96,7 +97,8 @@ fn two_flipped_bytes_are_an_error_or_a_reported_prefix() {
             Ok((groups, recovered)) => {
                 assert_eq!(groups, log.groups[..groups.len()], "{context}");
                 let falls_short = groups.len() < log.groups.len();
-                // It is seen only where it still names its segment, or is whole but for the name.
+                // A torn frame is recognized only if its segment number is intact, or if nothing
+                // but that number is corrupt.
                 let (frames, at) = (frames(&log.disk, segment), at + 1);
                 let names_none = frames.iter().any(|frame| {
                     let name = frame.start + 8..frame.start + 17;
@@ -134,9 +136,9 @@ fn two_flipped_bytes_are_an_error_or_a_reported_prefix() {
     );
 }
 
-/// What an earlier build wrote is read as it read it.
+/// Earlier builds wrote frames without a payload hash. Recovery reads them as those builds did.
 #[test]
-fn a_frame_without_a_hash_is_whole_or_none() {
+fn frame_without_a_hash_is_replayed_only_if_intact() {
     let log = small_log();
     let segment = &log.live[1];
     let mut bytes = log.disk.read_file(&segment.path).unwrap();
@@ -160,13 +162,13 @@ fn a_frame_without_a_hash_is_whole_or_none() {
     }
 }
 
-/// Attacks wal-7 from the other side: a write that was torn, over the remains of former lives, is no
-/// damage. It is left out, or there as a whole where one byte is missing.
+/// Tests the converse of wal-7: a torn write over the old contents of a recycled segment is not
+/// corruption. Recovery omits the frame, or restores it if only one byte is missing.
 #[test]
 #[ignore = "slow"]
-fn a_torn_write_is_no_damage() {
+fn torn_write_is_not_reported_as_corruption() {
     let mut outcomes = [0; 3];
-    // How far the last sector is filled, and how many stand before it.
+    // Vary the number of bytes in the last sector, and the number of sectors before it.
     let ends = [1, 2, 9, 200, 512].into_iter();
     let ends = ends.flat_map(|end| [0, 1, 2, 9].map(|sectors| (end, sectors)));
     for (seed, (end, sectors)) in (0..).zip(ends) {
@@ -198,7 +200,7 @@ fn a_torn_write_is_no_damage() {
     );
 }
 
-/// A log whose last segment had a life before, full of frames at other places.
+/// Returns a log whose last segment is recycled, and still has old frames at other offsets.
 fn recycled_log(seed: u64) -> Log {
     let mut log = Log::create(&FaultyDisk::new(seed), seed).unwrap();
     for _ in 0..6 {
@@ -215,7 +217,8 @@ fn recycled_log(seed: u64) -> Log {
     log
 }
 
-/// Leaves each sector of the last write old or new in every way that has one seam, and in some others.
+/// Tears the last write by sector, and checks each recovery. Tries every split into an old and a
+/// new part, and every case in which a single sector stays old.
 fn tear(log: &Log, segment: &LiveSegment, before: &[u8], outcomes: &mut [u32; 3]) {
     let after = log.disk.read_file(&segment.path).unwrap();
     let frame = frames(&log.disk, segment).pop().unwrap();
@@ -267,9 +270,10 @@ fn for_every_byte(log: &Log, mut check: impl FnMut(&FaultyDisk, &LiveSegment, us
     }
 }
 
-/// Bytes that a user chose so that a sector of zeros in their place has the same checksum, whatever the salt.
+/// A user chooses the payload so that its checksum stays the same, for any salt, if one sector is
+/// replaced by zeros.
 #[test]
-fn a_torn_write_of_crafted_bytes_is_left_out() {
+fn torn_write_with_a_crafted_checksum_collision_is_not_replayed() {
     let mut log = Log::create(&FaultyDisk::new(0), 7).unwrap();
     log.put(10, Synced).unwrap();
     let segment = log.live.back().unwrap().clone();
@@ -295,7 +299,7 @@ fn a_torn_write_of_crafted_bytes_is_left_out() {
     );
 }
 
-/// Chooses the last four bytes so that the checksum is that of zeros.
+/// Sets the last four bytes so that `bytes` has the same checksum as a run of zeros.
 fn neutralize(bytes: &mut [u8]) {
     let at = bytes.len() - 4;
     let zeros = vec![0; bytes.len()];
@@ -305,7 +309,7 @@ fn neutralize(bytes: &mut [u8]) {
     };
     let mut rest = sum(0) ^ format::checksum(0, &zeros);
     let base = sum(0);
-    // Each basis vector with the change that makes it.
+    // Each item is a basis vector and the change of the last four bytes that produces it.
     let mut basis: Vec<(u32, u32)> = Vec::new();
     for bit in 0..32 {
         let (mut vector, mut change) = (sum(1 << bit) ^ base, 1_u32 << bit);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::wal::salvage::LostFrames;
 
-/// Two segments, each of three groups of one change on pages 1 to 3.
+/// Returns a log of two segments. Each has three groups of one change, on pages 1 to 3.
 fn six_groups() -> Log {
     let mut log = Log::of_segments(SEGMENT_LEN);
     for _ in 0..6 {
@@ -12,7 +12,7 @@ fn six_groups() -> Log {
     log
 }
 
-/// The sequence numbers that are saved, and what is lost.
+/// Salvages the log, and returns the saved sequence numbers and the reported losses.
 fn saved(disk: &FaultyDisk, live: &[LiveSegment]) -> (Vec<u64>, Vec<LostFrames>) {
     let mut seqs = Vec::new();
     let salvaged = salvage(disk, live, &mut |frame| {
@@ -44,7 +44,7 @@ fn lost(
 }
 
 #[test]
-fn a_frame_that_left_no_trace_is_missed_by_the_next_segment() {
+fn zeroed_last_frame_is_detected_from_the_next_segment() {
     let log = six_groups();
     wipe(&log, 0, 3);
     let lost = lost(&log.live[0], 3..3, CorruptionKind::MissingRecord, Some(1));
@@ -52,7 +52,7 @@ fn a_frame_that_left_no_trace_is_missed_by_the_next_segment() {
 }
 
 #[test]
-fn a_hole_that_is_seen_clears_the_segment_before_it() {
+fn hole_at_the_start_of_a_segment_is_not_attributed_to_the_previous_one() {
     let log = six_groups();
     wipe(&log, 1, 1);
     wipe(&log, 1, 2);
@@ -61,7 +61,7 @@ fn a_hole_that_is_seen_clears_the_segment_before_it() {
 }
 
 #[test]
-fn a_last_frame_that_left_no_trace_is_missed_by_a_seal() {
+fn zeroed_last_frame_of_the_log_is_detected_only_with_a_seal() {
     let mut log = six_groups();
     wipe(&log, 1, 3);
     assert_eq!(saved(&log.disk, &log.live()).1, []);
@@ -71,7 +71,7 @@ fn a_last_frame_that_left_no_trace_is_missed_by_a_seal() {
 }
 
 #[test]
-fn any_piece_of_a_last_frame_is_a_loss() {
+fn corrupt_last_frame_is_reported_as_lost() {
     for at in [20, FRAME_HEADER_LEN + 20] {
         let log = six_groups();
         spoil(&log.disk, &log.live[1], 3 * PAGE_LEN + at);
@@ -81,14 +81,14 @@ fn any_piece_of_a_last_frame_is_a_loss() {
 }
 
 #[test]
-fn a_segment_that_was_cut_keeps_every_frame_before_the_cut() {
+fn salvage_of_a_truncated_segment_keeps_every_complete_frame() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     log.put_bytes(101, Buffered);
     log.put_bytes(101, Buffered);
     log.sync().unwrap();
     let path = &log.live[0].path;
     let bytes = log.disk.read_file(path).unwrap();
-    // The third is the mark of the sync.
+    // The third frame is the sync mark.
     for (before, frame) in frames(&log.disk, &log.live[0]).into_iter().enumerate() {
         for (whole, missing) in [
             (before, frame.start..frame.end - 1),

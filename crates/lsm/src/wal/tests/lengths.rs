@@ -14,7 +14,8 @@ fn pool() -> SegmentPool {
     SegmentPool::new(disk, random, Path::new(""), 64 * FIRST_LEN, 8 * FIRST_LEN)
 }
 
-/// A segment of the pool's length is full at `now`; how many times the first the next one is.
+/// Fills the current segment at `now`. Returns the next segment's size as a multiple of
+/// `FIRST_LEN`.
 fn fill(pool: &mut SegmentPool, now: Duration) -> u64 {
     pool.note(OLD, pool.next_len());
     pool.begun(Some(OLD), now);
@@ -22,7 +23,7 @@ fn fill(pool: &mut SegmentPool, now: Duration) -> u64 {
 }
 
 #[test]
-fn segments_last_four_seconds_and_change_fourfold_at_most() {
+fn segment_size_targets_four_seconds_and_changes_at_most_fourfold() {
     let (mut pool, mut now) = (pool(), Duration::ZERO);
     let lens = [0, 2, 4, 0, 0, 8, 100, 100, 100].map(|lasted| {
         now += lasted * SECOND;
@@ -32,7 +33,7 @@ fn segments_last_four_seconds_and_change_fourfold_at_most() {
 }
 
 #[test]
-fn segments_keep_their_length_where_the_rate_is_near_a_step() {
+fn segment_size_is_stable_when_the_rate_is_near_a_threshold() {
     let (mut pool, mut now) = (pool(), Duration::ZERO);
     let lens = [0, 3900, 4100, 3100, 2900, 7900].map(|lasted_ms| {
         now += Duration::from_millis(lasted_ms);
@@ -42,7 +43,7 @@ fn segments_keep_their_length_where_the_rate_is_near_a_step() {
 }
 
 #[test]
-fn zeros_are_synced_piece_by_piece() {
+fn zero_filling_is_synced_in_pieces() {
     let disk = FaultyDisk::new(0);
     Segment::prepare(&disk, Path::new(""), OLD, 12 << 20, 1, Synced).unwrap();
     let calls = disk.trace().into_iter();
@@ -51,7 +52,7 @@ fn zeros_are_synced_piece_by_piece() {
 }
 
 #[test]
-fn a_long_log_gets_longer_segments_however_slowly_it_grows() {
+fn large_log_gets_larger_segments_even_at_a_low_write_rate() {
     let mut pool = pool();
     for number in 0..64 {
         pool.note(FileNumber::new(number), FIRST_LEN);
@@ -73,7 +74,7 @@ fn space_kept_for_a_higher_rate_is_released_after_thirty_seconds() {
 }
 
 #[test]
-fn obsolete_segments_go_once_the_log_has_outgrown_them() {
+fn obsolete_segments_are_dropped_once_they_are_too_small() {
     let mut pool = pool();
     assert!(pool.retire(OLD, FIRST_LEN));
     assert_eq!(fill(&mut pool, SECOND), 4);
@@ -99,7 +100,7 @@ fn truncated_segments_are_not_recycled() {
 }
 
 #[test]
-fn a_long_group_gets_the_shortest_segment_that_takes_it() {
+fn large_group_gets_the_smallest_segment_that_fits_it() {
     let filling = 300 * PAGE_LEN - FRAME_HEADER_LEN;
     for payload_len in [filling, filling + 1] {
         let mut log = Log::of_segments(SEGMENT_LEN);
@@ -114,7 +115,7 @@ fn a_long_group_gets_the_shortest_segment_that_takes_it() {
 }
 
 #[test]
-fn the_next_segment_is_due_at_a_quarter_of_this_one() {
+fn next_segment_is_needed_when_the_current_one_is_a_quarter_full() {
     let mut log = Log::of_segments(8 * PAGE_LEN as u64);
     assert!(!log.writer.needs_successor());
     log.put_bytes(100, Synced);
@@ -122,7 +123,7 @@ fn the_next_segment_is_due_at_a_quarter_of_this_one() {
 }
 
 #[test]
-fn a_segment_is_made_without_direct_writes_but_not_past_a_failure() {
+fn preparation_fails_on_io_errors_but_works_without_direct_io() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     for (call, nth) in [(Operation::Remove, 1), (Operation::Open, 2)] {
         let failure = Failure::once(Class::Only(call), nth, Fault::Io);

@@ -8,9 +8,9 @@ use crate::wal::segment_reader::{READ_LEN, SegmentReader};
 
 const LONG: u64 = 2 * READ_LEN as u64;
 
-/// Attacks wal-3: a watermark that is overlooked makes a torn tail of damage.
+/// Tests wal-3. If recovery missed a later watermark, it would mistake corruption for a torn tail.
 #[test]
-fn a_frame_behind_a_long_hole_is_found_wherever_a_read_ends() {
+fn frame_after_a_large_hole_is_found_at_any_read_boundary() {
     for hole_len in (READ_LEN - 24..READ_LEN + 24).step_by(8) {
         let mut log = Log::of_segments(LONG);
         log.put_bytes(hole_len - FRAME_HEADER_LEN, Buffered);
@@ -23,7 +23,7 @@ fn a_frame_behind_a_long_hole_is_found_wherever_a_read_ends() {
 }
 
 #[test]
-fn nothing_is_looked_for_behind_the_mark_of_a_close() {
+fn recovery_stops_reading_at_the_close_mark() {
     let mut log = Log::of_segments(LONG);
     log.put_bytes(100, Synced);
     let path = log.live[0].path.display().to_string();
@@ -40,7 +40,7 @@ fn nothing_is_looked_for_behind_the_mark_of_a_close() {
 }
 
 #[test]
-fn a_segment_that_is_cut_before_or_while_it_is_read_is_an_error() {
+fn segment_truncated_before_or_during_a_read_is_an_error() {
     let log = small_log();
     let (segment, cut) = (&log.live[0], FIRST_FRAME + 10);
     let open = || SegmentReader::open(&log.disk, segment, Vec::new());
@@ -54,7 +54,7 @@ fn a_segment_that_is_cut_before_or_while_it_is_read_is_an_error() {
 }
 
 #[test]
-fn wal_7_a_byte_below_the_watermark_is_put_right_on_the_disk() {
+fn wal_7_corrupt_byte_below_the_watermark_is_corrected_on_disk() {
     for at in [20, FRAME_HEADER_LEN + 20] {
         let mut log = Log::of_segments(SEGMENT_LEN);
         log.put_bytes(100, Synced);
@@ -66,9 +66,10 @@ fn wal_7_a_byte_below_the_watermark_is_put_right_on_the_disk() {
     }
 }
 
-/// Attacks wal-3: a log that found no room when it was opened vouches for no more than any other.
+/// Tests wal-3 for a log that was opened without a segment because the disk was full. Its first
+/// frame must not mark itself as durable.
 #[test]
-fn the_first_frame_of_a_log_that_begins_late_may_be_torn() {
+fn first_frame_of_a_log_opened_without_a_segment_may_be_torn() {
     for is_new in [false, true] {
         let mut log = Log::of_segments(SEGMENT_LEN);
         log.put_bytes(100, Synced);
@@ -86,7 +87,7 @@ fn the_first_frame_of_a_log_that_begins_late_may_be_torn() {
 }
 
 #[test]
-fn who_follows_a_log_does_without_a_sync_only_where_nothing_is_ever_written() {
+fn tail_ignores_a_failed_sync_only_on_a_read_only_file_system() {
     let log = small_log();
     for (fault, goes_on) in [(Fault::ReadOnly, true), (Fault::Io, false)] {
         log.disk
@@ -96,7 +97,7 @@ fn who_follows_a_log_does_without_a_sync_only_where_nothing_is_ever_written() {
 }
 
 #[test]
-fn wal_6_a_log_that_is_recovered_side_by_side_is_replayed_mended_and_durable() {
+fn wal_6_parallel_recovery_replays_corrects_and_syncs_the_log() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     for _ in 0..3 {
         log.put_bytes(100, Buffered);
@@ -113,9 +114,9 @@ fn wal_6_a_log_that_is_recovered_side_by_side_is_replayed_mended_and_durable() {
     assert_eq!((groups, recovered.corrected.len()), (log.groups, 0));
 }
 
-/// Attacks wal-6: the store would go on behind changes that it does not have.
+/// Tests wal-6. Without the error, the store would continue after changes that it has not replayed.
 #[test]
-fn a_log_that_changes_between_two_readers_is_an_error() {
+fn parallel_recovery_fails_if_its_two_readers_see_different_logs() {
     let mut log = Log::of_segments(SEGMENT_LEN);
     log.put_bytes(100, Buffered);
     log.rotate().unwrap();

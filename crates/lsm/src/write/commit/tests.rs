@@ -5,19 +5,19 @@ use super::*;
 use crate::batch::KeyspaceId;
 use crate::memory::budget::Resizable;
 
-/// A store that only notes what happens to it, and where it is told to, panics or fails.
+/// A commit target that records each step, and can be configured to panic or fail.
 #[derive(Default)]
 struct Target {
-    /// Never held where the model checker may switch.
+    /// This lock is never held at a point where the model checker can switch threads.
     steps: std::sync::Mutex<Vec<Step>>,
     panic_at: Option<fn(Step) -> bool>,
-    /// Of every append.
+    /// The error that every append returns.
     fails_with: Option<Error>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The first sequence number and how many.
+    /// The first sequence number and the number of changes.
     Append(u64, u32),
     Apply(u64, u32),
     Publish,
@@ -31,8 +31,8 @@ impl Target {
         }
     }
 
-    /// Checks that groups went one after another through all stations (group-commit-1), and says how many
-    /// changes there were.
+    /// Checks that each group was appended, applied and published before the next (group-commit-1).
+    /// Returns the number of changes.
     fn check_order(&self) -> u64 {
         let steps = self.steps.lock().unwrap();
         let mut next = 1;
@@ -85,7 +85,7 @@ impl Resizable for NoCache {
     fn set_capacity(&self, _: usize) {}
 }
 
-/// A queue that makes a group of every batch.
+/// Returns a queue that puts each batch in its own group.
 fn queue(has_thread: bool) -> CommitQueue {
     let budget = MemoryBudget::new(1 << 20, Arc::new(NoCache));
     CommitQueue::new(SeqNo::new(1), has_thread, 1, budget)
@@ -99,7 +99,7 @@ fn token_of_work(queue: &CommitQueue) -> LeaderGuard<'_> {
     }
 }
 
-/// What the log thread does.
+/// Runs the loop of the log thread.
 #[cfg(shuttle)]
 fn serve(queue: &CommitQueue, target: &Target) {
     loop {
@@ -129,7 +129,7 @@ mod threads {
     use super::*;
 
     #[test]
-    fn who_waits_for_the_token_is_let_in_between_groups() {
+    fn waiting_thread_becomes_the_leader_between_groups() {
         for has_thread in [false, true] {
             let (queue, target) = (queue(has_thread), Target::default());
             let leader = queue.become_leader().unwrap();
@@ -157,7 +157,7 @@ mod threads {
     }
 
     #[test]
-    fn group_commit_4_members_hear_that_the_outcome_is_unknown_when_the_writer_panics() {
+    fn group_commit_4_members_get_outcome_unknown_when_the_leader_panics() {
         let places: [fn(Step) -> bool; 2] = [
             |step| matches!(step, Step::Append(..)),
             |step| matches!(step, Step::Apply(..)),
@@ -195,7 +195,7 @@ mod threads {
     }
 
     #[test]
-    fn groups_count_until_they_are_written() {
+    fn queued_groups_count_towards_the_budget_until_they_are_written() {
         let (queue, target) = (queue(false), Target::default());
         let reserved = || {
             queue
@@ -214,8 +214,8 @@ mod threads {
     }
 }
 
-/// Every interleaving that the checker finds: `RUSTFLAGS='--cfg shuttle' cargo test shuttle_schedules`. A wake-up
-/// or a ticket that is lost is a deadlock, which it reports.
+/// Explores thread interleavings with Shuttle, which reports a lost wakeup or ticket as a deadlock:
+/// `RUSTFLAGS='--cfg shuttle' cargo test shuttle_schedules`.
 #[cfg(shuttle)]
 mod shuttle_schedules {
     use shuttle::thread;
@@ -229,14 +229,14 @@ mod shuttle_schedules {
         shuttle::check_pct(scenario, 3000, 3);
     }
 
-    /// Writes, and sees its own write published.
+    /// Writes a batch, and checks that it is published when the write returns.
     fn write(queue: &CommitQueue, target: &Target, durability: Durability) -> u64 {
         let seq = queue.write(&batch(), durability, target).unwrap();
         assert!(queue.published() >= seq, "group-commit-2");
         seq.get()
     }
 
-    /// What is published was applied before (group-commit-2).
+    /// Checks that every published change has been applied (group-commit-2).
     fn look(queue: &CommitQueue, target: &Target) {
         let published = queue.published().get();
         let applied = target.count(|step| matches!(step, Step::Apply(..)));
@@ -249,7 +249,8 @@ mod shuttle_schedules {
         assert_eq!(seqs, (1..=count).collect::<Vec<_>>());
     }
 
-    /// Writers who serve the queue themselves, and a thread that becomes the leader for another purpose.
+    /// Two writers commit without a log thread, while a third thread becomes the leader without
+    /// writing.
     fn writers_inline() {
         let (queue, target) = (Arc::new(queue(false)), Arc::new(Target::default()));
         let writers = DURABILITIES.map(|durability| {
@@ -262,7 +263,8 @@ mod shuttle_schedules {
         expect_all(seqs, &target);
     }
 
-    /// A log thread, a writer, a submitter and a thread that wants to lead; then the queue closes.
+    /// Runs a log thread, a writer, a submitter and a thread that becomes the leader. Then closes
+    /// the queue.
     fn with_a_log_thread() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
         let spawn = |work: fn(&CommitQueue, &Target) -> Vec<u64>| {
@@ -295,7 +297,7 @@ mod shuttle_schedules {
         expect_all(seqs, &target);
     }
 
-    /// Whoever comes while the queue is closed is told so, or written.
+    /// A batch that is submitted while the queue closes is either written or rejected.
     fn closed_under_way() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
         let submitter = {
@@ -315,7 +317,7 @@ mod shuttle_schedules {
         assert_eq!(target.check_order(), u64::from(written));
     }
 
-    /// A callback that writes, and waits for it, on the log thread; beside it others write.
+    /// A callback makes a blocking write on the log thread, while another thread writes too.
     fn calls_that_write() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
         let log = {
@@ -349,7 +351,8 @@ mod shuttle_schedules {
         expect_all(seqs, &target);
     }
 
-    /// What failed with the queue is called by the log thread, also if it has just gone to sleep.
+    /// When the queue fails, the log thread runs the pending callbacks, even if it has just started
+    /// to sleep.
     fn calls_of_a_failed_queue() {
         let (queue, target) = (Arc::new(queue(true)), Arc::new(Target::default()));
         let (completion, heard) = shuttle::sync::mpsc::channel();

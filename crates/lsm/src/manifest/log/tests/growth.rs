@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// About what a keyspace with a long name takes of the file.
+/// The approximate number of bytes that a keyspace with a long name adds to the file.
 const STEP: u64 = 121_000;
 
 fn create_long(state: &State) -> Edit {
@@ -13,7 +13,8 @@ fn create_long(state: &State) -> Edit {
     }
 }
 
-/// Appends what leaves the state as long as it is; by how much the file grows until there is another.
+/// Appends edits that do not change the size of the state. Returns the number of bytes by which the
+/// file grows before a checkpoint replaces it.
 fn growth(manifest: &mut Manifest) -> u64 {
     let (path, start) = (manifest.path.clone(), manifest.position.end);
     loop {
@@ -27,7 +28,7 @@ fn growth(manifest: &mut Manifest) -> u64 {
 }
 
 #[test]
-fn a_long_state_is_written_anew_as_much_more_seldom() {
+fn checkpoint_interval_is_proportional_to_the_size_of_the_state() {
     let mut state = State::default();
     for _ in 0..4 {
         state.apply(&create_long(&state)).unwrap();
@@ -39,7 +40,7 @@ fn a_long_state_is_written_anew_as_much_more_seldom() {
 }
 
 #[test]
-fn a_checkpoint_that_failed_is_not_tried_again_with_every_change() {
+fn failed_checkpoint_is_not_retried_on_every_append() {
     let disk = Arc::new(FaultyDisk::new(0));
     let mut manifest = Manifest::create(disk.clone(), Path::new(""), 1).unwrap();
     let failure = Failure::once(Class::Only(Operation::Create), 1, Fault::NoSpace);
@@ -49,7 +50,7 @@ fn a_checkpoint_that_failed_is_not_tried_again_with_every_change() {
 }
 
 #[test]
-fn a_manifest_of_an_older_format_is_written_anew_with_its_first_change() {
+fn manifest_of_an_older_format_is_rewritten_on_the_first_append() {
     let (disk, here) = (Arc::new(FaultyDisk::new(0)), Path::new(""));
     let path = Manifest::create(disk.clone(), here, 1).unwrap().path;
     let older = Header {

@@ -15,7 +15,7 @@ fn damage(bytes: &[u8]) -> Option<CorruptionKind> {
 }
 
 #[test]
-fn headers_that_are_short_foreign_or_of_two_files_are_told_apart() {
+fn truncated_foreign_and_mismatched_headers_give_distinct_errors() {
     let foreign = [7; 2 * HEADER_LEN];
     assert_eq!(damage(&foreign), Some(CorruptionKind::Magic));
     assert_eq!(damage(&foreign[1..]), Some(CorruptionKind::Truncated));
@@ -25,7 +25,7 @@ fn headers_that_are_short_foreign_or_of_two_files_are_told_apart() {
 }
 
 #[test]
-fn manifest_frame_2_a_record_counts_only_in_its_file_and_its_place() {
+fn manifest_frame_2_record_is_valid_only_in_its_own_file_and_position() {
     let (bytes, chain) = checkpoint(1);
     let with_record = |gap: &[u8], index, chain| {
         let mut bytes = [&bytes, gap].concat();
@@ -40,7 +40,7 @@ fn manifest_frame_2_a_record_counts_only_in_its_file_and_its_place() {
 }
 
 #[test]
-fn a_sequence_number_beyond_the_last_is_malformed() {
+fn sequence_number_above_the_maximum_is_malformed() {
     let encoded = |edit: Edit| {
         let mut bytes = Vec::new();
         edit.encode_to(&mut bytes);
@@ -48,14 +48,14 @@ fn a_sequence_number_beyond_the_last_is_malformed() {
     };
     let last = encoded(Edit::LastSeq(SeqNo::MAX));
     assert!(Edit::decode_all(&last).is_ok());
-    // Of the same shape, and takes any number.
+    // `ClockHigh` has the same layout as `LastSeq`, but accepts any number.
     let mut beyond = encoded(Edit::ClockHigh(SeqNo::MAX.get() + 1));
     beyond[0] = last[0];
     assert!(Edit::decode_all(&beyond).is_err());
 }
 
 #[test]
-fn a_call_that_fails_is_not_taken_for_a_file_that_is_not_there() {
+fn io_error_is_not_mistaken_for_a_missing_file() {
     let (disk, here) = (Arc::new(FaultyDisk::new(0)), Path::new(""));
     let fail = |call| {
         disk.set_plan(FaultPlan::fail(Failure::once(
@@ -72,7 +72,7 @@ fn a_call_that_fails_is_not_taken_for_a_file_that_is_not_there() {
 }
 
 #[test]
-fn a_closed_manifest_takes_no_change() {
+fn closed_manifest_rejects_appends() {
     let mut manifest = Manifest::create(Arc::new(FaultyDisk::new(0)), Path::new(""), 1).unwrap();
     manifest.close();
     assert!(manifest.append(&[create_keyspace()]).is_err());

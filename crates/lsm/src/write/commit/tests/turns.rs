@@ -9,7 +9,7 @@ use std::thread;
 use super::*;
 use crate::options::Durability::{Buffered, Synced};
 
-/// A queue with a log thread, whose groups take two batches to the byte.
+/// Returns a queue with a log thread, whose groups hold exactly two batches.
 fn queue_of_pairs() -> CommitQueue {
     let budget = MemoryBudget::new(1 << 20, Arc::new(NoCache));
     CommitQueue::new(SeqNo::new(1), true, 2 * batch().encoded_len(), budget)
@@ -20,7 +20,7 @@ fn submit(queue: &CommitQueue, count: usize) -> Vec<Ticket> {
     (0..count).map(one).collect()
 }
 
-/// Submits a batch with a callback, and hears when that is called.
+/// Submits a batch with a callback. The returned channel receives a message when the callback runs.
 fn submit_with_call(queue: &CommitQueue) -> Receiver<()> {
     let (called, hears) = channel();
     let ticket = queue.submit(&batch(), Synced).unwrap();
@@ -28,7 +28,7 @@ fn submit_with_call(queue: &CommitQueue) -> Receiver<()> {
     hears
 }
 
-/// What `sleeper` comes back with, who must sleep until `act`.
+/// Checks that `sleeper` blocks, runs `act` to wake it, and returns the result of `sleeper`.
 fn woken_by<T: Send>(
     queue: &CommitQueue,
     sleeper: impl FnOnce() -> T + Send,
@@ -46,7 +46,7 @@ fn woken_by<T: Send>(
 }
 
 #[test]
-fn a_queue_takes_so_many_groups_of_so_many_bytes() {
+fn full_queue_rejects_batches_until_a_group_is_committed() {
     let (queue, target) = (queue_of_pairs(), Target::default());
     submit(&queue, 2 * GROUPS_MAX - 1);
     assert!(matches!(
@@ -60,7 +60,7 @@ fn a_queue_takes_so_many_groups_of_so_many_bytes() {
 }
 
 #[test]
-fn only_synced_writers_who_come_together_wait_for_the_log_thread() {
+fn only_synced_writes_after_a_shared_group_wait_for_the_log_thread() {
     let (queue, target) = (queue_of_pairs(), Target::default());
     let write = |durability| queue.write(&batch(), durability, &target).unwrap();
     let serve = || queue.run(token_of_work(&queue), &target, u32::MAX);
@@ -78,7 +78,7 @@ fn only_synced_writers_who_come_together_wait_for_the_log_thread() {
 }
 
 #[test]
-fn group_commit_3_a_writer_waits_for_whoever_has_the_token() {
+fn group_commit_3_writer_waits_for_the_current_leader() {
     let (queue, target) = (queue(false), Target::default());
     let leader = queue.become_leader().unwrap();
     let write = || queue.write(&batch(), Buffered, &target).unwrap();
@@ -86,7 +86,7 @@ fn group_commit_3_a_writer_waits_for_whoever_has_the_token() {
 }
 
 #[test]
-fn group_commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
+fn group_commit_5_writer_commits_itself_if_the_log_thread_may_be_in_a_callback() {
     let (queue, target) = (queue(true), Target::default());
     let ticket = queue.submit(&batch(), Synced).unwrap();
     assert!(!queue.needs_writer());
@@ -101,7 +101,7 @@ fn group_commit_5_nobody_waits_for_a_log_thread_that_may_be_in_a_call() {
 }
 
 #[test]
-fn group_commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
+fn group_commit_5_deferring_callbacks_of_one_queue_does_not_affect_another() {
     let queues = [queue(false), queue(false)];
     let hears = queues.each_ref().map(submit_with_call);
     let _held = queues[0].defer_notifications();
@@ -112,7 +112,7 @@ fn group_commit_5_who_holds_the_calls_of_one_queue_makes_those_of_another() {
 }
 
 #[test]
-fn group_commit_5_stand_ins_are_called_once_and_not_for_wakers() {
+fn group_commit_5_stand_in_is_requested_once_for_callbacks_and_never_for_wakers() {
     let (queue, target) = (queue(true), Target::default());
     let times = Cell::new(0);
     let write_and_call = || {
@@ -135,7 +135,7 @@ fn group_commit_5_stand_ins_are_called_once_and_not_for_wakers() {
 }
 
 #[test]
-fn calls_that_wait_end_a_turn_after_one_group() {
+fn pending_callbacks_end_a_leader_turn_after_one_group() {
     let (queue, target) = (queue(true), Target::default());
     let _hears = submit_with_call(&queue);
     submit(&queue, 4);
@@ -149,7 +149,7 @@ fn calls_that_wait_end_a_turn_after_one_group() {
 }
 
 #[test]
-fn the_log_thread_sleeps_until_there_is_something_for_it() {
+fn log_thread_sleeps_until_it_has_work() {
     let (queue, target) = (queue(true), Target::default());
     let wait = || queue.wait_for_work();
     let holding = woken_by(&queue, wait, || drop(submit(&queue, 1)));
@@ -169,18 +169,18 @@ fn the_log_thread_sleeps_until_there_is_something_for_it() {
 }
 
 #[test]
-fn a_token_that_is_put_back_wakes_only_who_wants_it() {
+fn releasing_leadership_wakes_only_threads_that_wait_for_it() {
     let queue = queue(true);
     let leader = queue.become_leader();
     let leader = woken_by(&queue, || queue.become_leader(), || drop(leader));
-    // As the log thread leaves it when it lies down.
+    // Simulate an idle log thread, which sets this flag before it sleeps.
     queue.lock().has_sleepers = true;
     drop(leader);
     assert!(queue.lock().has_sleepers);
 }
 
 #[test]
-fn group_commit_4_nothing_is_written_behind_an_append_that_failed() {
+fn group_commit_4_nothing_is_written_after_a_failed_append() {
     let target = Target {
         fails_with: Some(Error::WouldBlock),
         ..Target::default()
