@@ -238,7 +238,7 @@ fn log_larger_than_a_memtable_is_replayed_into_several_memtables() {
 }
 
 #[test]
-fn open_that_gets_no_threads_returns_an_error_and_loses_no_data() {
+fn a_store_that_gets_no_threads_says_so_and_loses_nothing() {
     const NO_STACK_IS_SO_LONG: &str = "1152921504606846976";
     if std::env::var("RUST_MIN_STACK").as_deref() != Ok(NO_STACK_IS_SO_LONG) {
         let again = std::process::Command::new(std::env::current_exe().unwrap())

@@ -53,7 +53,7 @@ pub fn is_of_format(disk: &FaultyDisk, format: u32) -> bool {
 }
 
 #[test]
-fn format_2_store_is_readable_without_an_upgrade() {
+fn old_store_is_readable_without_an_upgrade() {
     let disk = fixture();
     assert!(verify(&options(&disk)).unwrap().is_clean());
     assert!(repair(&options(&disk)).unwrap().is_clean());
@@ -63,7 +63,7 @@ fn format_2_store_is_readable_without_an_upgrade() {
 }
 
 #[test]
-fn format_2_store_is_upgraded_and_supports_writes_checkpoints_and_compactions() {
+fn old_store_is_upgraded_and_supports_writes_checkpoints_and_compactions() {
     let (disk, mut expected) = (fixture(), changes());
     for compacts in [false, true] {
         let db = open_and_read(options(&disk), &expected);

@@ -132,7 +132,7 @@ fn keys_that_collide_in_a_hash_bucket_are_all_found() {
 }
 
 #[test]
-fn only_blocks_with_2_to_253_restart_points_have_hash_buckets() {
+fn block_has_no_hash_buckets_with_one_or_too_many_restart_points() {
     let entries = |count: u32| {
         (0..count)
             .map(|n| (n.to_be_bytes().to_vec(), 1, vec![]))

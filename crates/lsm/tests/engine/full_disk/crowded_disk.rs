@@ -539,7 +539,7 @@ fn space_3_long_write_stall_on_a_full_disk_returns_disk_full() {
 
 #[test]
 #[ignore = "slow"]
-fn reserve_of_a_small_idle_store_is_between_2_and_4_mib() {
+fn reserve_of_a_small_idle_store_is_two_to_four_mebibytes() {
     for capacity in [12, 40] {
         let reserve = Store::rested(capacity, 3_000)
             .disk

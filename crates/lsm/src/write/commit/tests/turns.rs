@@ -112,7 +112,7 @@ fn group_commit_5_deferring_callbacks_of_one_queue_does_not_affect_another() {
 }
 
 #[test]
-fn group_commit_5_stand_in_is_requested_once_for_callbacks_and_never_for_wakers() {
+fn group_commit_5_workers_are_woken_once_for_callbacks_and_never_for_wakers() {
     let (queue, target) = (queue(true), Target::default());
     let times = Cell::new(0);
     let write_and_call = || {
