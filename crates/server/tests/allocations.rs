@@ -30,7 +30,7 @@ fn allocations(mut bench: Bench) -> f64 {
 // This file has only one test, because concurrent tests would disturb the count.
 #[test]
 #[ignore = "slow"]
-fn requests_allocate_little_more_than_constant_answers_do() {
+fn requests_allocate_little_more_than_constant_responses() {
     for (load, more) in [
         (Load::Get, 1.5),
         (Load::GetCached, 1.5),

@@ -449,7 +449,7 @@ mod tests {
 
     /// Every later read intersects the repair of a monotonic read.
     #[test]
-    fn a_repair_that_is_durable_meets_every_later_read() {
+    fn durable_repair_intersects_every_later_read_quorum() {
         for (stage, table) in tables() {
             let set = ReplicaSet::new(Epoch::new(1), stage, &table).unwrap();
             for level in levels(table.len()) {

@@ -454,7 +454,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(body in 0..10u8, bytes: Vec<u8>) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(body in 0..10u8, bytes: Vec<u8>) {
             let bytes = [&[1, body], &bytes[..]].concat();
             if let Ok(message) = Message::decode(&bytes) {
                 prop_assert_eq!(message.to_vec(), bytes);
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_travel_as_bulk() {
+    fn snapshots_have_their_own_message_kind() {
         let kind = |body| {
             Message {
                 term: Term::ZERO,

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_has_one_entry_at_least() {
+    fn chunk_keeps_its_limits_but_has_at_least_one_entry() {
         let log = log();
         assert_eq!(indexes(&log.chunk(Index::new(5), 64, 1)), [5]);
         assert_eq!(indexes(&log.chunk(Index::new(5), 2, 1000)), [5, 6]);

@@ -172,7 +172,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(body in 0..8u8, bytes: Vec<u8>) {
+        fn arbitrary_bytes_round_trip_or_are_rejected(body in 0..8u8, bytes: Vec<u8>) {
             let bytes = [&[1, 0, body], &bytes[..]].concat();
             if let Ok(message) = Message::decode(&bytes) {
                 prop_assert_eq!(message.to_vec(), bytes);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_message_is_refused() {
+    fn message_above_the_size_limit_is_rejected() {
         let liveness = Liveness::of_start(1);
         let update = GossipUpdate {
             node: NodeId::new(1),

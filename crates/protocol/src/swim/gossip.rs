@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_updates_are_not_sent() {
+    fn updates_about_a_removed_node_are_not_sent() {
         let mut rumors = GossipQueue::default();
         rumors.add(topic(1, None));
         rumors.add(topic(1, Some(5)));

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn health_has_bounds_and_stretches_waits() {
+    fn health_score_is_bounded_and_scales_timeouts() {
         let mut health = Health::default();
         health.improve();
         let second = Duration::from_secs(1);

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thresholds_divide_states_and_one_reporter_is_doubted() {
+    fn state_follows_the_thresholds_and_fewer_reporters_delay_down() {
         let tuning = Tuning::default();
         let at = |seconds: u64| Time::from_micros(seconds * 1_000_000);
         let mut member = Member::new(at(0), at(0), true);

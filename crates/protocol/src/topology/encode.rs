@@ -651,7 +651,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_command_or_refused(mut bytes: Vec<u8>, kind in 0u8..32) {
+        fn arbitrary_bytes_round_trip_as_a_command_or_are_rejected(mut bytes: Vec<u8>, kind in 0u8..32) {
             let _ = Request::from_bytes(&bytes);
             bytes.splice(0..0, [FORMAT, 1, 0, 0, 0, 0, 0, 0, 0, 5, kind]);
             if let Ok(request) = Request::from_bytes(&bytes) {
@@ -660,7 +660,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_snapshot_or_refused(mut bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_as_a_snapshot_does_not_panic(mut bytes: Vec<u8>) {
             let _ = Topology::from_snapshot(&bytes);
             bytes.insert(0, FORMAT);
             let _ = Topology::from_snapshot(&bytes);
@@ -668,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_is_named() {
+    fn unknown_format_is_reported_with_its_number() {
         assert_eq!(Request::from_bytes(&[15, 0]), Err(Unreadable::Format(15)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_adds_the_stripes_up() {
+    fn metrics_page_sums_the_counts_of_all_threads() {
         let metrics = Metrics::new(&ACTIONS);
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_to_a_schema_and_operations_have_names_of_their_own() {
+    fn references_resolve_and_operation_ids_are_unique() {
         let document = parsed();
         let mut found = Vec::new();
         references(&document, &mut found);

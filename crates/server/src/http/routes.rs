@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_all_that_is_left_of_a_path() {
+    fn key_is_the_whole_remainder_of_the_path() {
         let route = find(&Method::GET, "/kv/a/b%2Fc//d/").unwrap();
         assert_eq!((route.action, route.key), (RAW_GET, "a/b%2Fc//d/"));
         let route = find(&Method::PUT, "/v1/namespaces/pets/kv/cat").unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_the_alias_are_keys_for_other_methods() {
+    fn reserved_word_of_an_alias_route_is_a_key_for_other_methods_and_routes() {
         assert_eq!(action(Method::GET, "/api/v1/kv/range"), Ok(named("scan")));
         assert_eq!(action(Method::POST, "/api/v1/kv/batch"), Ok(named("batch")));
         let route = find(&Method::PUT, "/api/v1/kv/range").unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_paths_and_methods_are_told_apart() {
+    fn unknown_path_and_unsupported_method_get_different_errors() {
         for path in [
             "/v2/kv/a",
             "/v1",

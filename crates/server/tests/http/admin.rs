@@ -10,7 +10,7 @@ const CHECKPOINT: &str = "/v1/cluster/nodes/self/checkpoint";
 const VERIFY: &str = "/v1/cluster/nodes/self/verify";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
+async fn checkpoint_of_a_serving_node_opens_as_an_independent_store() {
     let (_server, mut client) = started().await;
     client.put("/kv/before", b"x").await;
     let parent = tempfile::tempdir().unwrap();
@@ -32,7 +32,7 @@ async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_tells_where_it_is_and_verifies_itself() {
+async fn node_reports_its_data_directory_and_verify_finds_a_corrupt_table() {
     let (server, mut client) = started().await;
     let node = client.get("/v1/cluster/nodes/self").await.json();
     assert_eq!(node["data_dir"], server.directory.path().to_str().unwrap());

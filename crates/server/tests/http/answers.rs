@@ -48,7 +48,7 @@ async fn narrow(address: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_nobody_reads_hold_no_more_than_their_part() {
+async fn unread_streams_hold_at_most_the_memory_share_of_their_namespace() {
     let (_server, mut client) = with_values(small()).await;
     let mut greedy = Http2::with_window(_server.address, 0).await;
     let mut held = Vec::new();
@@ -105,7 +105,7 @@ async fn write_without_memory_for_its_response_is_reported_as_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_page_is_shorter_where_memory_is_taken_and_none_is_lost() {
+async fn scan_pages_shrink_when_memory_is_scarce_and_omit_no_key() {
     let (server, mut client) = with_values(small()).await;
     for n in 0..300 {
         client.put(&format!("/kv/page/{n:03}"), &[7; 100]).await;
@@ -136,7 +136,7 @@ async fn a_page_is_shorter_where_memory_is_taken_and_none_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_nobody_reads_are_cut_off_in_time() {
+async fn unread_stream_is_closed_after_the_write_timeout() {
     let limits = Limits {
         head_timeout: Duration::from_millis(100),
         write_timeout: Duration::from_millis(200),
@@ -152,7 +152,7 @@ async fn streams_that_nobody_reads_are_cut_off_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_takes_a_few_bytes_now_and_then_is_cut_off() {
+async fn client_that_reads_below_the_minimum_rate_is_disconnected() {
     let limits = Limits {
         head_timeout: Duration::from_millis(100),
         write_timeout: Duration::from_millis(400),
@@ -195,7 +195,7 @@ async fn who_takes_a_few_bytes_now_and_then_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_batch_reads_no_more_than_a_page_does() {
+async fn batch_response_is_bounded_and_returns_the_rest_as_unprocessed() {
     let (_server, mut client) = started().await;
     client.put("/kv/large", &vec![7; 1 << 20]).await;
     let items = vec![serde_json::json!({"op": "get", "key": "large"}); 100];
@@ -227,7 +227,7 @@ async fn frame(stream: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_http2_connection_is_told_goodbye() {
+async fn idle_http2_connection_gets_goaway_before_it_closes() {
     let limits = Limits {
         head_timeout: Duration::from_millis(50),
         idle_timeout: Duration::from_millis(500),
@@ -254,7 +254,7 @@ async fn a_silent_http2_connection_is_told_goodbye() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_http2_connection_has_few_streams() {
+async fn http2_settings_limit_a_connection_to_128_streams() {
     let server = Running::with(ServerConfig::default()).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream

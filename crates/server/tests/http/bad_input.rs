@@ -27,7 +27,7 @@ fn hasty() -> ServerConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cursors_serve_the_range_they_were_given_out_for() {
+async fn cursor_is_rejected_if_altered_or_used_for_another_range() {
     let (_server, mut client) = started().await;
     for n in 0..10 {
         client.put(&format!("/kv/{n}"), b"x").await;
@@ -64,7 +64,7 @@ async fn cursors_serve_the_range_they_were_given_out_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lengths_are_taken_up_to_their_limit() {
+async fn values_and_bodies_are_accepted_only_up_to_their_size_limits() {
     let (_server, mut client) = started_without_large_values().await;
     let limit = 1 << 20;
     for (len, status) in [(limit - 1, 204), (limit, 204), (limit + 1, 413)] {
@@ -91,7 +91,7 @@ async fn lengths_are_taken_up_to_their_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_is_refused_need_not_be_sent_first() {
+async fn request_with_a_bad_head_is_rejected_before_its_body_arrives() {
     let (server, _client) = started_without_large_values().await;
     for (head, code) in [
         ("Content-Length: 4194304", "VALUE_TOO_LARGE"),
@@ -120,7 +120,7 @@ async fn a_body_that_is_refused_need_not_be_sent_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chunked_bodies_are_held_to_the_same_limit() {
+async fn value_size_limit_applies_to_chunked_bodies() {
     let (server, mut client) = started_without_large_values().await;
     let head = b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
     client.send(head).await;
@@ -139,7 +139,7 @@ async fn chunked_bodies_are_held_to_the_same_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_cut_short_changes_nothing() {
+async fn put_with_a_truncated_body_is_not_applied() {
     let (server, mut client) = started().await;
     client.put("/kv/a", b"before").await;
     client
@@ -158,7 +158,7 @@ async fn a_body_cut_short_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_http2_head_that_trickles_is_cut_off() {
+async fn slow_http2_header_block_closes_the_connection() {
     let server = Running::with(hasty()).await;
     let start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     // First a header block that never ends, then one whose last frame arrives a byte at a time.
@@ -187,7 +187,7 @@ async fn an_http2_head_that_trickles_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_trickles_is_cut_off() {
+async fn slow_head_and_slow_body_time_out_before_an_idle_connection() {
     let server = Running::with(hasty()).await;
     let mut body = Client::connect(server.address).await;
     body.send(b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\n")
@@ -214,7 +214,7 @@ async fn a_client_that_trickles_is_cut_off() {
 
 /// The client resets an HTTP/2 stream with the code `NO_ERROR`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_http2_body_changes_nothing() {
+async fn put_whose_http2_stream_is_reset_is_not_applied() {
     let (server, mut client) = started().await;
     assert_eq!(client.put("/kv/a", b"before").await.status, 204);
     let literal = |name: &str, value: &str| {

@@ -24,7 +24,7 @@ fn get(number: usize) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_at_one_node_is_found_at_all() {
+async fn batch_applies_in_order_and_is_readable_through_another_node() {
     let members = cluster(3, ServerConfig::default()).await;
     let [mut a, mut b] = [members[0].client().await, members[1].client().await];
     let puts: Vec<_> = (0..200).map(|number| put(number, "old")).collect();
@@ -78,7 +78,7 @@ async fn a_batch_at_one_node_is_found_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_says_of_every_item_how_many_replicas_it_lacked() {
+async fn batch_reports_the_replica_count_of_each_item() {
     let limits = Limits {
         request_timeout: Duration::from_secs(3),
         ..Limits::default()

@@ -30,7 +30,7 @@ async fn pipelined_requests_are_answered_in_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_does_not_wait_for_what_comes_next() {
+async fn response_does_not_wait_for_an_incomplete_next_request() {
     let (_server, mut client) = started().await;
     client
         .send(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n\r\nGET /li")
@@ -64,7 +64,7 @@ async fn thousands_of_idle_connections_leave_room_for_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_connection_too_many_is_told_and_closed() {
+async fn connection_beyond_the_limit_gets_503() {
     let limits = Limits {
         connections: 2,
         ..Limits::default()
@@ -88,7 +88,7 @@ async fn one_connection_too_many_is_told_and_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_beyond_the_limit_are_told_to_come_back() {
+async fn request_beyond_the_limit_gets_503_with_retry_after() {
     let limits = Limits {
         requests: 1,
         ..Limits::default()
@@ -114,7 +114,7 @@ async fn requests_beyond_the_limit_are_told_to_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silence_ends_a_connection_after_its_time() {
+async fn idle_connection_is_closed_after_the_idle_timeout() {
     let limits = Limits {
         head_timeout: Duration::from_millis(100),
         idle_timeout: Duration::from_millis(300),
@@ -128,7 +128,7 @@ async fn silence_ends_a_connection_after_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping_answers_what_was_asked_and_closes_the_rest() {
+async fn shutdown_completes_running_requests_and_closes_idle_connections() {
     let server = Running::start().await;
     let node = server.node.clone();
     let mut idle = Client::connect(server.address).await;
@@ -179,7 +179,7 @@ async fn stopping_answers_what_was_asked_and_closes_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_finish_in_time_is_cut_off() {
+async fn shutdown_aborts_a_request_that_outlasts_the_grace_period() {
     let config = ServerConfig {
         grace: Duration::from_millis(200),
         ..ServerConfig::default()
@@ -194,7 +194,7 @@ async fn who_does_not_finish_in_time_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_listens_beyond_loopback_to_whoever_asks() {
+async fn listener_beyond_loopback_needs_tokens_or_the_insecure_option() {
     let server = Running::start().await;
     for address in ["0.0.0.0:0", "[::]:0", "192.0.2.1:0"] {
         let config = ServerConfig {
@@ -230,7 +230,7 @@ async fn nobody_listens_beyond_loopback_to_whoever_asks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn http2_is_spoken_to_those_who_know() {
+async fn http2_with_prior_knowledge_is_served() {
     let server = Running::start().await;
     let client = Http2::connect(server.address).await;
     let call = |method: &'static str, body: &'static [u8]| {

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::started;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_expired_is_gone_from_reads_and_ranges() {
+async fn expired_key_is_absent_from_gets_and_scans() {
     let (_server, mut client) = started().await;
     client.put("/kv/short?ttl=1", b"x").await;
     client.put("/kv/stays?ttl=100", b"x").await;

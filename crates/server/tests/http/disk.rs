@@ -25,7 +25,7 @@ pub(crate) fn serving(disk: &FaultyDisk, config: ServerConfig) -> Running {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_takes_no_puts_until_there_is_room_again() {
+async fn full_disk_rejects_puts_until_space_is_free() {
     let disk = FaultyDisk::new(1);
     let server = serving(&disk, ServerConfig::default());
     let mut client = Client::connect(server.address).await;
@@ -72,7 +72,7 @@ async fn a_full_disk_takes_no_puts_until_there_is_room_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_server_comes_up_on_a_disk_without_a_free_byte() {
+async fn killed_server_restarts_on_a_completely_full_disk() {
     let disk = FaultyDisk::new(1);
     let server = serving(&disk, ServerConfig::default());
     let mut client = Client::connect(server.address).await;
@@ -95,7 +95,7 @@ async fn a_killed_server_comes_up_on_a_disk_without_a_free_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failed_sync_nothing_is_promised_and_reads_go_on() {
+async fn disk_write_failure_has_an_unknown_outcome_and_stops_only_writes() {
     let disk = FaultyDisk::new(1);
     let server = serving(&disk, ServerConfig::default());
     let mut client = Client::connect(server.address).await;
@@ -135,7 +135,7 @@ pub(crate) fn slow(disk: &FaultyDisk, on: Class, by: Duration) {
 }
 
 #[tokio::test] // one thread, so that a blocking call would stall all requests
-async fn a_read_that_waits_for_the_disk_stalls_nobody() {
+async fn slow_disk_read_does_not_stall_other_requests() {
     let disk = FaultyDisk::new(1);
     let node = node_on(&disk);
     let server = Running::over(
@@ -180,7 +180,7 @@ async fn a_read_that_waits_for_the_disk_stalls_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_takes_too_long_may_have_happened() {
+async fn write_that_misses_its_deadline_has_an_unknown_outcome() {
     let disk = FaultyDisk::new(1);
     let limits = Limits {
         request_timeout: Duration::from_millis(200),

@@ -246,7 +246,7 @@ fn refusal(status: u16, code: &str, outcome: &str) -> (u16, String, String) {
 }
 
 #[tokio::test]
-async fn only_who_knows_the_secret_joins() {
+async fn join_requires_the_peer_secret() {
     let knowing = |secret: Option<&[u8]>, name, join| MemberConfig {
         secret: secret.map(|secret| PeerSecret::new(secret).unwrap()),
         ..config(name, join)
@@ -261,7 +261,7 @@ async fn only_who_knows_the_secret_joins() {
 }
 
 #[tokio::test]
-async fn without_a_secret_no_port_is_opened_to_other_machines() {
+async fn peer_port_beyond_loopback_requires_a_secret() {
     let mut open = config("n1", None);
     open.listen = "192.0.2.1:0".parse().unwrap();
     let refused = begin(open, true).await.err();
@@ -269,7 +269,7 @@ async fn without_a_secret_no_port_is_opened_to_other_machines() {
 }
 
 #[tokio::test]
-async fn a_store_of_its_own_joins_nobody_and_founds_nothing() {
+async fn standalone_store_cannot_join_a_cluster() {
     let (first, alone) = (Whole::start("n1", None).await, Running::start().await);
     let joining = begin(config("n2", Some(&first)), false).await.unwrap();
     let refused = joining.member(&alone.node, &alone.ring).await;
@@ -277,7 +277,7 @@ async fn a_store_of_its_own_joins_nobody_and_founds_nothing() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_lead_lets_in_and_shows_what_it_had_decided() {
+async fn follower_admits_a_node_and_reads_its_own_committed_changes() {
     let first = Whole::start("n1", None).await;
     let second = Whole::start("n2", Some(&first)).await;
     for seconds in 100..110 {
@@ -290,7 +290,7 @@ async fn a_member_that_does_not_lead_lets_in_and_shows_what_it_had_decided() {
 /// All requests but one find that the namespace exists, possibly before it reaches the local
 /// catalog.
 #[tokio::test]
-async fn the_first_counts_of_a_cluster_may_come_together() {
+async fn concurrent_first_increments_in_a_cluster_all_succeed() {
     let one = Whole::start("n1", None).await;
     let counts = [(); 32].map(|()| {
         let address = one.address;
@@ -309,7 +309,7 @@ async fn the_first_counts_of_a_cluster_may_come_together() {
 }
 
 #[tokio::test]
-async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
+async fn peers_5_member_stops_when_a_peer_has_seen_its_later_generation() {
     let first = Whole::start("n1", None).await;
     let second = Whole::start("n2", Some(&first)).await;
     let identity = second.member.inspect(|cluster| Identity {
@@ -344,14 +344,14 @@ async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
 }
 
 #[tokio::test]
-async fn a_member_stops_whose_part_in_the_cluster_has_panicked() {
+async fn member_stops_when_its_cluster_task_panics() {
     let first = Whole::start("n1", None).await;
     let looked: Option<()> = first.member.inspect(|_| panic!("a defect")).await;
     assert_eq!((looked, first.stopped().await), (None, StopReason::Broken));
 }
 
 #[tokio::test]
-async fn only_a_plan_is_applied_that_was_shown_of_this_ring() {
+async fn apply_requires_a_plan_for_the_current_ring() {
     let first = Whole::start("n1", None).await;
     let refused = first.change("apply", json!({})).await;
     assert_eq!(refused.code(), "PLAN_MISSING");
@@ -366,7 +366,7 @@ async fn only_a_plan_is_applied_that_was_shown_of_this_ring() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_is_missed_and_goes_only_by_the_right_command() {
+async fn down_node_is_reported_and_departs_only_by_a_valid_remove() {
     let first = bereaved(2).await;
     assert_eq!(first.get("").await["partitions_under_replicated"], 8);
     assert_eq!(first.must("repair", json!({})).await["away"], json!(["n2"]));
@@ -395,7 +395,7 @@ async fn leaderless() -> Whole {
 }
 
 #[tokio::test]
-async fn what_nobody_decides_in_time_may_still_be_decided() {
+async fn change_without_a_metadata_leader_has_an_unknown_outcome() {
     let second = leaderless().await;
     let refused = second.change("settings", json!({"hint_ttl": 100})).await;
     let undecided = refusal(503, "CLUSTER_UNDECIDED", "unknown");
@@ -404,7 +404,7 @@ async fn what_nobody_decides_in_time_may_still_be_decided() {
 
 /// An isolated node cannot know whether other nodes have created the namespace and written to it.
 #[tokio::test]
-async fn a_node_that_hears_nothing_does_not_say_that_sets_and_counters_are_missing() {
+async fn isolated_node_does_not_report_sets_and_counters_as_missing() {
     let second = leaderless().await;
     let mut client = Client::connect(second.address).await;
     for path in ["/v1/sets/key", "/v1/counters/key"] {
@@ -413,14 +413,14 @@ async fn a_node_that_hears_nothing_does_not_say_that_sets_and_counters_are_missi
 }
 
 #[tokio::test]
-async fn cancel_tells_its_outcome() {
+async fn invalid_cancel_request_is_reported_as_not_applied() {
     let first = Whole::start("n1", None).await;
     let refused = first.change("cancel", json!({"what": 1})).await;
     assert_eq!(refused.refusal().2, "not_applied");
 }
 
 #[tokio::test]
-async fn a_change_that_is_refused_halfway_is_not_denied() {
+async fn partly_applied_removal_is_not_reported_as_not_applied() {
     let first = bereaved(2).await;
     first.must("settings", json!({"replicas": 1})).await;
     let before = first
@@ -452,7 +452,7 @@ async fn a_change_that_is_refused_halfway_is_not_denied() {
 /// An isolated node cannot know whether the cluster has since committed a departure or partition
 /// moves.
 #[tokio::test]
-async fn a_node_that_hears_nothing_does_not_say_that_all_is_as_wanted() {
+async fn stay_and_cancel_on_an_isolated_node_have_an_unknown_outcome() {
     let second = leaderless().await;
     for (route, body) in [("stay", json!({"node": "n1"})), ("cancel", json!({}))] {
         let refused = second.change(route, body).await;
@@ -463,7 +463,7 @@ async fn a_node_that_hears_nothing_does_not_say_that_all_is_as_wanted() {
 }
 
 #[tokio::test]
-async fn topology_21_who_has_the_last_copy_is_neither_removed_nor_replaced() {
+async fn topology_21_node_with_the_last_copy_is_neither_removed_nor_replaced() {
     let first = bereaved(1).await;
     for (route, body) in [
         ("remove", json!({"node": "n2"})),

@@ -18,7 +18,7 @@ async fn answered(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hosts_that_are_listed_are_served_and_bad_lists_are_not() {
+async fn allowed_hosts_are_served_and_an_invalid_list_is_rejected() {
     let config = |hosts: &[&str]| ServerConfig {
         allowed_hosts: hosts.iter().map(|&host| host.to_owned()).collect(),
         ..ServerConfig::default()
@@ -46,7 +46,7 @@ async fn hosts_that_are_listed_are_served_and_bad_lists_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_http2_the_authority_is_the_host() {
+async fn http2_authority_is_checked_like_the_host_header() {
     let server = Running::start().await;
     let mut client = crate::client::Http2::connect(server.address).await;
     for (uri, host, status) in [

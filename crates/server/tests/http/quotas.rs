@@ -27,7 +27,7 @@ async fn first_refusal(client: &mut Client, path: &str, body: &[u8]) -> Answer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_over_its_rate_is_told_when_to_come_back() {
+async fn namespace_over_its_rate_limit_gets_429_with_retry_after() {
     let (_server, mut client) = with_namespace(json!({"requests_per_second": 2})).await;
     let raw = "/v1/namespaces/tenant/raw/";
     let refused = first_refusal(&mut client, raw, b"x").await;
@@ -74,7 +74,7 @@ async fn a_tenant_over_its_rate_is_told_when_to_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_set_that_was_changed_says_so_when_it_cannot_be_read_again() {
+async fn set_change_is_reported_as_applied_if_its_read_is_rate_limited() {
     let policy = json!({"conflicts": "or-set", "requests_per_second": 1});
     let (_server, mut client) = with_namespace(policy).await;
     let set = "/v1/namespaces/tenant/sets/colours";
@@ -87,7 +87,7 @@ async fn a_set_that_was_changed_says_so_when_it_cannot_be_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_with_all_its_bytes_reads_and_deletes() {
+async fn namespace_at_its_byte_quota_rejects_puts_but_serves_reads_and_deletes() {
     let (server, mut client) = with_namespace(json!({"bytes_max": 100_000})).await;
     let listed = client.get("/v1/namespaces").await.json();
     assert_eq!(listed["namespaces"][1]["policy"]["bytes_max"], 100_000);
@@ -127,7 +127,7 @@ async fn a_tenant_with_all_its_bytes_reads_and_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_beyond_their_memory_wait_and_are_told_to_come_back() {
+async fn body_beyond_the_memory_budget_gets_503_with_retry_after() {
     let limits = Limits {
         body_bytes: 64 << 10,
         request_timeout: Duration::from_millis(300),
@@ -152,7 +152,7 @@ async fn bodies_beyond_their_memory_wait_and_are_told_to_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_is_announced_gets_no_memory_before_it_comes() {
+async fn announced_body_reserves_no_memory_before_it_arrives() {
     let limits = Limits {
         body_bytes: 1 << 20,
         request_timeout: Duration::from_millis(300),

@@ -26,7 +26,7 @@ async fn keys(nodes: &mut [Client], query: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_range_goes_over_all_nodes_and_on_without_one() {
+async fn scan_continues_on_any_node_and_tolerates_the_loss_of_one() {
     let mut members = cluster(3, ServerConfig::default()).await;
     let mut a = members[0].client().await;
     let mut expected = BTreeSet::new();

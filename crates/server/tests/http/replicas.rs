@@ -49,7 +49,7 @@ fn replicas(answer: &Answer) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_put_at_one_node_is_found_at_all() {
+async fn puts_and_deletes_are_visible_through_the_other_nodes() {
     let members = three().await;
     let [mut a, mut b, mut c] = [
         members[0].client().await,
@@ -89,7 +89,7 @@ async fn what_is_put_at_one_node_is_found_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn json_tells_who_answered() {
+async fn json_responses_report_the_replicas_that_responded() {
     let members = three().await;
     let [mut a, mut b] = [members[0].client().await, members[1].client().await];
     let put = json!({"value": "aGk=", "ttl": 100});
@@ -110,7 +110,7 @@ async fn json_tells_who_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quorum_goes_on_without_one_node_and_nothing_else_is_promised() {
+async fn request_succeeds_only_while_its_level_has_enough_replicas() {
     let mut members = three_within(Duration::from_secs(3)).await;
     let mut a = members[0].client().await;
     members[2].cut_off().await;
@@ -161,7 +161,7 @@ async fn a_quorum_goes_on_without_one_node_and_nothing_else_is_promised() {
 /// The last acknowledged write wins, even if its coordinator has a slow clock and learns late about
 /// the writes of other nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_acknowledged_write_wins_whoever_took_it() {
+async fn last_acknowledged_write_wins_despite_a_slow_coordinator_clock() {
     let members = three().await;
     let (mut behind, mut ahead) = (members[0].client().await, members[2].client().await);
     members[0].slow_ms.store(100, Relaxed);
@@ -178,7 +178,7 @@ async fn the_last_acknowledged_write_wins_whoever_took_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_replica_holds_nobody_up() {
+async fn slow_replica_does_not_delay_quorum_requests() {
     let members = three().await;
     let mut a = members[0].client().await;
     members[1].slow_ms.store(1500, Relaxed);
@@ -224,7 +224,7 @@ async fn slow_replica_is_read_last_until_it_is_quick_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_behind_catches_up_or_says_so() {
+async fn coordinator_with_a_stale_epoch_waits_for_the_new_one_until_its_deadline() {
     let limits = Limits {
         request_timeout: Duration::from_secs(2),
         ..Limits::default()
@@ -355,7 +355,7 @@ async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_tell_how_long_each_peer_takes_and_why_quorums_fail() {
+async fn metrics_report_peer_latency_and_the_reasons_for_quorum_failures() {
     let mut members = three().await;
     let mut client = members[0].client().await;
     assert_eq!(client.put("/kv/k?w=3", b"v").await.status, 204);

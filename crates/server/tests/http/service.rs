@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::{Running, started};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_count_what_happened() {
+async fn metrics_report_requests_errors_and_the_state_of_the_engine() {
     let (_server, mut client) = started().await;
     client.put("/kv/a", b"x").await;
     client.get("/kv/a").await;
@@ -77,7 +77,7 @@ fn check_format(text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn everything_described_is_there() {
+async fn server_recognizes_every_route_and_query_parameter_of_the_openapi_document() {
     let (server, mut client) = started().await;
     let description = client.get("/openapi.json").await.json();
     for (path, operations) in description["paths"].as_object().unwrap() {

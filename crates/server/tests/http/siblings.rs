@@ -28,7 +28,7 @@ fn values(found: &Value) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn contexts_that_were_not_given_out_for_a_key_are_refused() {
+async fn context_that_was_not_issued_for_the_key_is_rejected() {
     let (_server, mut client) = started().await;
     make(&mut client, "carts", "siblings").await;
     let stored = put(&mut client, b"value", None).await;
@@ -62,7 +62,7 @@ async fn contexts_that_were_not_given_out_for_a_key_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_grows_or_counts_does_not_expire() {
+async fn ttl_is_rejected_for_counters_and_grow_only_sets_but_works_in_or_sets() {
     let (_server, mut client) = started().await;
     make(&mut client, "numbers", "pn-counter").await;
     make(&mut client, "tags", "g-set").await;
@@ -95,7 +95,7 @@ async fn what_grows_or_counts_does_not_expire() {
 
 /// Clients write concurrently, each through a different node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_keep_and_count_what_each_of_them_was_told() {
+async fn concurrent_writes_on_three_nodes_keep_all_siblings_and_increments() {
     let members = cluster(3, ServerConfig::default()).await;
     for member in &members {
         let node = &member.running.node;
@@ -153,7 +153,7 @@ async fn futures_join<F: Future<Output = ()>>(all: impl Iterator<Item = F>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_knows_of_a_count_with_an_id_while_its_actor_is_away() {
+async fn repeated_increment_has_an_unknown_outcome_while_its_actor_is_unreachable() {
     let mut members = cluster(3, ServerConfig::default()).await;
     for member in &members {
         make(&mut member.client().await, "counters", "pn-counter").await;
@@ -173,7 +173,7 @@ async fn nobody_knows_of_a_count_with_an_id_while_its_actor_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_set_too_long_for_a_context_is_counted_and_has_one_for_each_part() {
+async fn set_too_large_for_one_context_has_a_context_for_each_page() {
     let (_server, mut client) = started().await;
     let set = "/v1/sets/long";
     let elements: Vec<_> = (0..=1024).map(|at| format!("{at:04}")).collect();

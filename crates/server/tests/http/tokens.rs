@@ -19,7 +19,7 @@ async fn guarded() -> (Running, Tokens) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn token_1_every_route_asks_but_health() {
+async fn token_1_every_route_except_health_checks_requires_a_token() {
     let (server, _) = guarded().await;
     let mut client = Client::connect(server.address).await;
     let (right, wrong) = (bearer(TOKEN), bearer("0123456789abcdef0123456789abcdee"));
@@ -66,7 +66,7 @@ async fn token_1_every_route_asks_but_health() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_right_token_is_let_in_and_nothing_like_it() {
+async fn only_a_single_exact_bearer_token_is_accepted() {
     let (server, tokens) = guarded().await;
     let mut client = Client::connect(server.address).await;
     let mut http2 = Http2::connect(server.address).await;

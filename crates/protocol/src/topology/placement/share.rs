@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_leave_loads_alone_where_rounding_lets_them() {
+    fn quotas_keep_the_current_loads_if_rounding_allows_it() {
         let shares = [fixed(768) / 5; 5];
         assert_eq!(
             quotas(&[154, 153, 154, 153, 154], &shares, 768),

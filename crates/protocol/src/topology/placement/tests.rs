@@ -166,7 +166,7 @@ fn placement_3_a_leave_moves_only_the_leaving_nodes_replicas() {
 }
 
 #[test]
-fn replicas_that_are_missing_are_placed_when_nodes_come_and_no_others() {
+fn repair_places_only_the_missing_replicas_on_new_nodes() {
     let one = run(&equal(1, 1), &empty(16), 3, Goal::Repair);
     assert_eq!(one.shortages.len(), 16);
     assert_eq!(one.shortages[0].1, Shortage::Replicas { has: 1, wants: 3 });
@@ -187,7 +187,7 @@ fn replicas_that_are_missing_are_placed_when_nodes_come_and_no_others() {
 }
 
 #[test]
-fn a_zone_that_comes_is_used_when_balance_is_wanted() {
+fn new_zone_is_used_by_a_balance_but_not_by_a_repair() {
     let before = run(&equal(3, 1), &empty(64), 3, Goal::Balance).table;
     let mut machines = equal(3, 1);
     machines.push(machine(4, 100, 9));
@@ -201,7 +201,7 @@ fn a_zone_that_comes_is_used_when_balance_is_wanted() {
 }
 
 #[test]
-fn fewer_replicas_wanted_leaves_fewer_and_moves_none() {
+fn lower_replication_factor_drops_replicas_without_moves() {
     let machines = equal(5, 1);
     let before = run(&machines, &empty(64), 3, Goal::Balance).table;
     let fewer = run(&machines, &before, 2, Goal::Balance);
@@ -210,7 +210,7 @@ fn fewer_replicas_wanted_leaves_fewer_and_moves_none() {
 }
 
 #[test]
-fn no_eligible_node_is_a_shortage() {
+fn placement_without_eligible_nodes_reports_a_shortage() {
     let placement = run(&[], &[vec![NodeId::new(1)]], 3, Goal::Balance);
     assert_eq!(placement.table, [vec![]]);
     assert_eq!(
@@ -220,7 +220,7 @@ fn no_eligible_node_is_a_shortage() {
 }
 
 #[test]
-fn no_replicas_wanted_are_none_placed() {
+fn replication_factor_of_zero_places_no_replicas() {
     let placement = run(&equal(3, 1), &empty(4), 0, Goal::Balance);
     assert_eq!((placement.table, placement.shortages), (empty(4), vec![]));
 }
@@ -243,7 +243,7 @@ fn co_replicas_are_spread_over_the_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn a_thousand_nodes_are_balanced_too() {
+fn a_thousand_nodes_are_balanced_and_a_join_moves_few_replicas() {
     let machines = equal(1000, 1);
     let before = run(&machines, &empty(4096), 3, Goal::Balance).table;
     let (max, mean) = max_and_mean(&machines, &before);

@@ -288,7 +288,7 @@ fn counter_1_and_2_hold_with_late_and_duplicate_messages() {
 }
 
 #[test]
-fn every_shortcut_is_found() {
+fn every_counter_shortcut_is_detected() {
     for shortcut in [
         Shortcut::DeletesTakeVersions,
         Shortcut::BirthsKilled,

@@ -22,7 +22,7 @@ fn causality_1_to_4_hold_in_random_last_write_wins_histories() {
 }
 
 #[test]
-fn causality_2_a_late_message_between_two_pages_brings_nothing_back() {
+fn causality_2_late_message_between_two_pages_resurrects_no_key() {
     for conflict in [Conflict::Siblings, Conflict::LastWriteWins] {
         assert_eq!(late_between_pages(conflict, |clocks| clocks), Ok(()));
     }
@@ -65,7 +65,7 @@ fn every(world: &World, depth: usize, count: &mut u64) {
 
 #[test]
 #[ignore = "slow"]
-fn every_short_history() {
+fn invariants_hold_in_every_short_history() {
     for conflict in [Conflict::Siblings, Conflict::LastWriteWins] {
         let mut count = 0;
         every(&World::new(conflict, |clocks| clocks), 4, &mut count);

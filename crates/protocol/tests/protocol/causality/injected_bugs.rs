@@ -23,7 +23,7 @@ macro_rules! must_find {
 
 #[test]
 #[ignore = "slow"]
-fn every_shortcut_is_found() {
+fn random_histories_detect_the_injected_bugs() {
     must_find! {
         PurgedByDotAlone in Siblings within 10000,
         PurgedAtOnce in Siblings within 100,
@@ -45,7 +45,7 @@ fn every_shortcut_is_found() {
 }
 
 #[test]
-fn a_late_message_that_is_taken_between_two_pages_is_found() {
+fn accepting_a_late_message_between_two_pages_is_detected() {
     for conflict in [Siblings, LastWriteWins] {
         let dress = |clocks: ringwood_protocol::causality::CausalState| {
             clocks.with_plant(Plant::LateMessageTaken)
@@ -60,7 +60,7 @@ fn found(why: &str) -> Result<(), String> {
 }
 
 #[test]
-fn rows_56_to_59_counter_gaps_after_a_crash() {
+fn rows_56_to_59_mishandled_counter_gaps_after_a_crash_are_detected() {
     let open: replicas::Dress = |clocks| clocks.with_plant(Plant::GapLeftOpen);
     let crash = scripts::crash_of_a_minter;
     assert_eq!(crash(Minter::Strict, PLAIN), Ok(()));
@@ -74,7 +74,7 @@ fn rows_56_to_59_counter_gaps_after_a_crash() {
 }
 
 #[test]
-fn row_8_purged_is_passed_on() {
+fn row_8_purged_clock_must_be_passed_on_to_a_pulling_replica() {
     assert_eq!(scripts::absence_at_second_hand(PLAIN), Ok(()));
     let planted =
         scripts::absence_at_second_hand(|clocks| clocks.with_plant(Plant::PurgedNotPassedOn));
@@ -82,7 +82,7 @@ fn row_8_purged_is_passed_on() {
 }
 
 #[test]
-fn row_10_gossip_goes_with_its_incarnation() {
+fn row_10_gossip_of_a_wiped_incarnation_must_be_discarded() {
     assert_eq!(scripts::gossip_before_a_wipe(false), Ok(()));
     let planted = scripts::gossip_before_a_wipe(true);
     assert_eq!(planted, found("write 0 is read again"));
@@ -96,7 +96,7 @@ fn row_19_a_rebuilding_replica_does_not_mint() {
 }
 
 #[test]
-fn row_21_newcomers_settle_nothing() {
+fn row_21_new_replica_must_not_treat_an_incarnation_as_settled() {
     assert_eq!(scripts::newcomer_at_a_settling(PLAIN), Ok(()));
     let planted =
         scripts::newcomer_at_a_settling(|clocks| clocks.with_plant(Plant::SettledForNewcomers));

@@ -402,7 +402,7 @@ fn exhaust(writes: usize, faults: u8, overtakings: Option<u8>) {
 
 #[test]
 #[ignore = "slow"]
-fn two_writes_in_every_order_of_messages() {
+fn two_writes_keep_the_invariants_in_every_message_order() {
     exhaust(2, 0, None);
 }
 
@@ -410,7 +410,7 @@ fn two_writes_in_every_order_of_messages() {
 /// `3,2,1 2,1,any`.
 #[test]
 #[ignore = "slow"]
-fn writes_with_faults_in_every_order_up_to_a_bound() {
+fn writes_with_faults_keep_the_invariants_up_to_a_bound() {
     let bounds = std::env::var("RINGWOOD_COORDINATOR_BOUNDS");
     for bound in bounds.as_deref().unwrap_or("2,1,1 3,0,0").split(' ') {
         let [writes, faults, overtakings] = bound.split(',').collect::<Vec<_>>()[..] else {
@@ -428,7 +428,7 @@ fn writes_with_faults_in_every_order_up_to_a_bound() {
 #[cfg(feature = "plant")]
 #[test]
 #[ignore = "slow"]
-fn shortcuts_are_found_in_every_order_of_messages() {
+fn exhaustive_search_detects_injected_bugs() {
     for (plant, faults) in [
         (Plant::OlderIgnored, 0),
         (Plant::AnswersCarried, 0),

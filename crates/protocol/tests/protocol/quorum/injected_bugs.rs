@@ -43,7 +43,7 @@ fn no_violation_is_found_without_an_injected_bug() {
 
 #[test]
 #[ignore = "slow"]
-fn every_shortcut_of_a_coordinator_is_found() {
+fn injected_coordinator_bugs_are_detected() {
     for (plant, budget) in [
         (Plant::OlderIgnored, 50),
         (Plant::MintedAgainBehind, 50),
@@ -78,7 +78,7 @@ fn every_shortcut_of_a_coordinator_is_found() {
 
 #[test]
 #[ignore = "slow"]
-fn every_shortcut_of_an_answer_is_found() {
+fn injected_bugs_in_replica_responses_are_detected() {
     for (defect, budget) in [
         (ReplicaDefect::SkipIsHeld, 100),
         (ReplicaDefect::GoneIsHeld, 8000),
@@ -94,7 +94,7 @@ fn every_shortcut_of_an_answer_is_found() {
 
 /// Row 40. Replicas also reject such a request, which is not tested here.
 #[test]
-fn a_rebuilding_replica_that_is_asked_to_mint_is_noticed() {
+fn mint_request_to_a_rebuilding_replica_is_detected() {
     let table = driver::settled(1, &[1, 2]).and_rebuilding(3);
     let plan = driver::Plan::new(3, table);
     let minter = |mut write: Write| match write.poll_effect() {

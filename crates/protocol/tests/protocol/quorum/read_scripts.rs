@@ -111,7 +111,7 @@ fn a_digest_counts_when_the_state_includes_it() {
 }
 
 #[test]
-fn a_state_that_does_not_come_is_fetched_elsewhere() {
+fn late_or_failed_state_is_fetched_from_another_replica() {
     let mut plan = three();
     plan.digests = true;
     let mut read: ReadScript<Latest> = plan.read();
@@ -133,7 +133,7 @@ fn a_state_that_does_not_come_is_fetched_elsewhere() {
 }
 
 #[test]
-fn a_replica_whose_state_will_not_come_has_not_answered() {
+fn digest_does_not_count_if_fetching_its_state_fails() {
     let mut plan = three();
     plan.digests = true;
     let mut read: ReadScript<Latest> = plan.read();
@@ -183,7 +183,7 @@ fn read_5_the_deadline_ends_the_read() {
 }
 
 #[test]
-fn suspicious_replicas_come_last_and_those_that_are_down_not_at_all() {
+fn suspicious_replicas_are_queried_last_and_down_replicas_never() {
     let mut plan = three();
     plan.best = vec![1, 2, 3];
     plan.health = vec![(1, Health::Suspicious)];
@@ -198,7 +198,7 @@ fn suspicious_replicas_come_last_and_those_that_are_down_not_at_all() {
 }
 
 #[test]
-fn read_1_rebuilding_and_pending_replicas_are_not_asked() {
+fn read_1_rebuilding_and_pending_replicas_are_not_queried() {
     let plan = ReadPlan::new(settled(1, &[1, 2]).and_rebuilding(3));
     let mut read: ReadScript<Latest> = plan.read();
     read.expect("read n1; read n2");
@@ -221,7 +221,7 @@ fn read_1_rebuilding_and_pending_replicas_are_not_asked() {
 }
 
 #[test]
-fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
+fn read_3_monotonic_read_returns_only_a_durable_result() {
     let plan = monotonic();
     let mut read = started(&plan);
     read.state(1, &[5]);
@@ -292,7 +292,7 @@ fn read_3_during_a_move_both_sets_are_repaired() {
 }
 
 #[test]
-fn a_fenced_read_goes_on_in_the_later_epoch() {
+fn a_fenced_read_continues_in_the_later_epoch() {
     let mut read = started(&three());
     read.state(1, &[5]);
     read.failed(2, Failure::Fenced(Epoch::new(4)));
@@ -313,7 +313,7 @@ fn a_fenced_read_goes_on_in_the_later_epoch() {
 
 /// read-3: a repair from an earlier attempt may lack versions found since.
 #[test]
-fn a_fenced_repair_goes_on_in_the_later_epoch() {
+fn a_fenced_repair_continues_in_the_later_epoch() {
     let plan = monotonic();
     let mut read = started(&plan);
     read.state(1, &[5]);

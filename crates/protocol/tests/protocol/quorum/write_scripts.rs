@@ -44,7 +44,7 @@ fn a_non_replica_coordinator_mints_on_the_first_replica() {
 }
 
 #[test]
-fn a_minter_that_refuses_did_nothing_and_leaves_no_trace() {
+fn write_that_every_origin_rejects_is_not_applied() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.expect("mint n1 #1 e1 (0, 1250]");
     write.failed(1, 1, Failure::DiskFull);
@@ -249,7 +249,7 @@ fn replication_continues_after_the_reply_until_the_deadline() {
 }
 
 #[test]
-fn write_3_nothing_is_minted_for_a_client_that_is_gone() {
+fn write_3_abandoned_write_mints_no_further_version() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.minted(1, 1001);
     write.skip_effects();
@@ -281,7 +281,7 @@ fn sloppy_one_succeeds_with_one_replica_and_hints_the_rest() {
 }
 
 #[test]
-fn sloppy_quorum_counts_a_hint_for_the_replica_it_is_kept_for() {
+fn sloppy_quorum_counts_a_hint_in_place_of_its_target_replica() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
     plan.sloppy = true;
     plan.fallbacks = vec![7, 8];
@@ -310,7 +310,7 @@ fn a_strict_write_does_not_count_hints() {
 }
 
 #[test]
-fn a_guest_mints_siblings_where_no_owner_can() {
+fn fallback_node_mints_siblings_if_all_replicas_are_down() {
     let mut plan = Plan::new(7, settled(1, &[1, 2, 3])).level(Level::One);
     plan.health = vec![(1, Health::Down), (2, Health::Down), (3, Health::Down)];
     plan.sloppy = true;
@@ -326,7 +326,7 @@ fn a_guest_mints_siblings_where_no_owner_can() {
 }
 
 #[test]
-fn siblings_are_counted_without_an_order_and_never_minted_twice() {
+fn sibling_write_has_no_order_check_and_is_never_minted_twice() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
     plan.conflict = Conflict::Siblings;
     let mut write = plan.clone().write();
@@ -380,7 +380,7 @@ fn a_move_needs_both_quorums_and_checks_order_in_the_read_set() {
 }
 
 #[test]
-fn durable_in_the_old_set_alone_is_not_enough() {
+fn write_during_a_move_needs_a_quorum_of_the_new_set_too() {
     let mut plan = Plan::new(1, moving(3, Stage::WriteBoth));
     plan.order = Level::One;
     let mut write = plan.write();
@@ -394,7 +394,7 @@ fn durable_in_the_old_set_alone_is_not_enough() {
 }
 
 #[test]
-fn a_fenced_write_goes_on_in_the_later_epoch() {
+fn a_fenced_write_continues_in_the_later_epoch() {
     let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
     write.skip_effects();
     write.failed(1, 1, Failure::Fenced(Epoch::new(3)));
@@ -420,7 +420,7 @@ fn a_fenced_write_goes_on_in_the_later_epoch() {
 }
 
 #[test]
-fn siblings_are_stored_again_in_the_later_epoch_and_counted_anew() {
+fn fenced_sibling_write_needs_a_new_quorum_in_the_later_epoch() {
     let mut plan = Plan::new(1, settled(1, &[1, 2, 3]));
     plan.conflict = Conflict::Siblings;
     let mut write = plan.write();

@@ -147,7 +147,7 @@ fn check(name: &str, small: Small, budget: Budget, states: usize) {
 
 #[test]
 #[ignore = "slow"]
-fn two_nodes_two_elections_and_a_crash() {
+fn two_nodes_stay_safe_through_two_elections_and_a_crash() {
     let budget = Budget {
         elections: 2,
         proposals: 1,
@@ -160,7 +160,7 @@ fn two_nodes_two_elections_and_a_crash() {
 
 #[test]
 #[ignore = "slow"]
-fn three_nodes_after_an_election() {
+fn three_nodes_stay_safe_after_their_first_election() {
     let mut led = Small::new(3, 3, true, None);
     led.elect(1, &[2]);
     let budget = Budget {

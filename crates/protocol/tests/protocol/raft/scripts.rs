@@ -54,7 +54,7 @@ fn figure_8(planted: Planted) -> Option<String> {
 }
 
 #[test]
-fn raft_3_copies_of_an_older_terms_entry_commit_nothing() {
+fn raft_3_entry_of_an_older_term_is_not_committed_by_counting_copies() {
     assert_eq!(figure_8(None), None);
 }
 
@@ -95,7 +95,7 @@ fn change_before_commit(planted: Planted) -> Option<String> {
 }
 
 #[test]
-fn raft_4_no_change_before_a_commit_of_the_term() {
+fn raft_4_configuration_change_waits_for_a_commit_in_the_leaders_term() {
     assert_eq!(change_before_commit(None), None);
 }
 
@@ -227,7 +227,7 @@ fn raft_4_two_voters_change_jointly_and_neither_is_required() {
 }
 
 #[test]
-fn a_configuration_goes_with_its_entry_and_comes_with_a_snapshot() {
+fn configuration_is_reverted_with_its_entry_and_installed_with_a_snapshot() {
     configurations(None);
 }
 
@@ -265,7 +265,7 @@ fn configurations(planted: Planted) {
 }
 
 #[test]
-fn a_learner_that_lags_gets_no_vote() {
+fn lagging_learner_is_not_promoted() {
     lagging_learner(None);
 }
 
@@ -285,7 +285,7 @@ fn lagging_learner(planted: Planted) {
 }
 
 #[test]
-fn a_member_that_is_empty_gets_a_snapshot_whose_members_lack_it() {
+fn empty_member_installs_a_snapshot_from_before_it_joined() {
     let mut small = Small::new(2, 1, true, None);
     small.wake(1);
     for number in 1..6 {
@@ -435,7 +435,7 @@ fn raft_2_acks_from_before_a_disk_loss_are_ignored() {
 }
 
 #[test]
-fn a_removed_leader_leads_until_that_is_committed_and_no_longer() {
+fn removed_leader_steps_down_when_its_removal_is_committed() {
     let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);
@@ -479,7 +479,7 @@ fn a_node_removed_by_an_uncommitted_change_still_stands_for_election() {
 }
 
 #[test]
-fn raft_5_a_deposed_leader_answers_no_read() {
+fn raft_5_a_deposed_leader_serves_no_read() {
     let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);

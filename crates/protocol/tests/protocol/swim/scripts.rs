@@ -40,7 +40,7 @@ fn end(world: &World) {
 }
 
 #[test]
-fn a_dead_node_is_suspicious_then_down_then_proposed_and_not_before() {
+fn dead_node_becomes_suspicious_down_and_proposed_at_the_thresholds() {
     for nodes in [3, 5, 9] {
         let mut world = calm(nodes);
         let died = world.now;

@@ -28,7 +28,7 @@ const SOMETIMES: &[&str] = &[
 
 #[test]
 #[ignore = "slow"]
-fn seeded_worlds_stay_right_and_converge() {
+fn seeded_simulations_keep_the_invariants_and_converge() {
     let first = variable("RINGWOOD_MEMBERSHIP_FIRST", 0);
     let seeds = variable("RINGWOOD_MEMBERSHIP_SEEDS", 40);
     let mut totals = BTreeMap::<&str, u64>::new();
@@ -54,7 +54,7 @@ fn seeded_worlds_stay_right_and_converge() {
 
 /// A paused node must re-evaluate its failure guard before it proposes a failure.
 #[test]
-fn seed_478_stays_right() {
+fn seed_478_keeps_the_invariants() {
     assert_eq!(World::live(Plan::wild(478)).violation, None);
 }
 

@@ -69,7 +69,7 @@ fn a_start_with_a_stale_boot_id_is_rejected() {
 }
 
 #[test]
-fn topology_20_nodes_come_and_go_along_legal_edges() {
+fn topology_20_node_states_change_only_by_legal_transitions() {
     let mut cluster = Cluster::of(3);
     let leave = |n, fewer| Command::Leave {
         node: node(n),
@@ -219,7 +219,7 @@ fn names_and_addresses_belong_to_one_node() {
 }
 
 #[test]
-fn one_node_takes_the_place_of_another() {
+fn replacement_node_takes_over_the_replicas_of_the_old_node() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     let replace = |old, new| Command::Replace {
@@ -350,7 +350,7 @@ fn topology_26_a_forced_new_cluster_reissues_no_incarnation_or_namespace_id() {
 }
 
 #[test]
-fn a_plan_is_refused_when_the_ring_has_changed_and_not_when_moves_go_on() {
+fn plan_is_refused_after_a_ring_change_but_not_after_a_step_of_a_move() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.want(&[1, 3, 4]);
@@ -407,7 +407,7 @@ fn reordering_replicas_moves_no_data() {
 }
 
 #[test]
-fn namespaces_are_made_changed_and_dropped_and_ids_never_come_back() {
+fn namespaces_are_created_updated_and_dropped_without_reusing_ids() {
     let mut cluster = Cluster::new(1);
     let create = |name: &str| Command::CreateNamespace {
         name: name.into(),

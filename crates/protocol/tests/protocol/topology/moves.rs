@@ -127,7 +127,7 @@ fn a_joiner_streams_only_from_in_sync_replicas() {
 }
 
 #[test]
-fn topology_4_a_joiner_that_is_wiped_begins_again() {
+fn topology_4_move_restarts_if_its_joining_replica_is_wiped() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.begin_move(&[1, 3, 4]);
@@ -203,7 +203,7 @@ fn an_abort_takes_one_commit_before_read_new_and_two_after() {
 }
 
 #[test]
-fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
+fn topology_21_replica_set_shrinks_only_if_the_remaining_replicas_are_in_sync() {
     let mut cluster = Cluster::of(3);
     cluster.begin_move(&[1, 2]);
     assert_eq!(
@@ -225,7 +225,7 @@ fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
 }
 
 #[test]
-fn topology_21_there_is_no_way_back_to_replicas_that_have_lost_everything() {
+fn topology_21_move_is_not_aborted_if_the_only_old_replica_was_wiped() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });
     cluster.begin_move(&[2]);

@@ -143,7 +143,7 @@ fn a_failed_node_keeps_replicas_that_no_node_can_take() {
 }
 
 #[test]
-fn the_partitions_in_the_greatest_need_move_first_and_no_node_moves_too_much() {
+fn due_moves_keep_the_limit_per_node_and_count_running_moves() {
     let mut cluster = Cluster::new(16);
     for n in 2..=3 {
         add(&mut cluster, n, "");

@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_keeps_to_its_rate_and_to_a_higher_one_where_others_wait() {
+    async fn minimum_body_rate_is_enforced_and_rises_while_others_wait() {
         let mut pace = Pace::new(&limits());
         for _ in 0..100 {
             wait(500).await;
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_for_memory_is_not_held_against_a_body() {
+    async fn wait_for_memory_does_not_count_towards_the_body_timeout() {
         let mut pace = Pace::new(&limits());
         wait(9000).await;
         pace.waited(Duration::from_secs(9));

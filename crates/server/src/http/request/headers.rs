@@ -91,7 +91,7 @@ mod tests {
     use hyper::header;
 
     #[test]
-    fn the_first_of_several_counts_and_the_unknown_is_passed_over() {
+    fn first_line_of_a_repeated_header_is_used_and_unknown_headers_are_ignored() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             (header::RANGE, "bytes=0-1"),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sane_ids_are_kept_and_others_replaced() {
+    fn valid_request_ids_are_kept_and_others_are_replaced() {
         let ids = RequestIds::new(1);
         let of = |given: &[u8]| {
             let given = HeaderValue::from_bytes(given).unwrap();

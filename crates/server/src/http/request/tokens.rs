@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn token_1_whole_tokens_are_admitted_and_nothing_else() {
+    fn token_1_only_an_exact_bearer_token_is_accepted() {
         let tokens = tokens();
         for token in [OLD, NEW] {
             for scheme in ["Bearer ", "bearer ", "BEARER   "] {

@@ -108,7 +108,7 @@ mod tests {
     use base64::engine::general_purpose::STANDARD;
 
     #[test]
-    fn bytes_are_base64_of_any_length() {
+    fn values_of_any_length_are_encoded_as_base64() {
         for len in (0..10).chain(760..780).chain([1536, 5000]) {
             let bytes: Vec<u8> = (0..=255).cycle().skip(7).take(len).collect();
             let value = LazyText::Base64(Slice::from(bytes.clone()));

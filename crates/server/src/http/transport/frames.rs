@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_that_is_finished_and_followed_by_another_was_done() {
+    fn completed_header_block_is_reported_although_the_next_one_has_begun() {
         let mut frames = FrameTracker::default();
         let head = frame(HEADERS, END_HEADERS, 20);
         assert!(frames.pass(&head[..10]).rest);

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_answers_leave_room_for_short_ones() {
+    fn large_responses_leave_memory_for_small_ones() {
         let responses = ResponseBudget::new(4000);
         let _all = responses.large.try_take(usize::MAX).unwrap();
         assert_eq!(responses.held(), 3000);

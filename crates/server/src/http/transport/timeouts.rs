@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_head_closes_the_connection_and_silence_does_so_later() {
+    async fn slow_head_times_out_sooner_than_an_idle_connection() {
         let (monitor, limits) = started();
         wait(40).await;
         assert!(continues(&monitor), "idle");
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_nothing_closes_the_connection() {
+    async fn connection_is_aborted_if_its_client_stops_reading() {
         let (monitor, limits) = started();
         monitor.wrote(true);
         wait(15).await;
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_preface_of_http2_is_no_head_and_half_of_it_is() {
+    async fn head_timeout_applies_to_a_partial_http2_preface_but_not_to_a_complete_one() {
         for (pieces, verdict) in [
             (vec![&PREFACE[..3], &PREFACE[3..]], true),
             (vec![&[PREFACE, PING].concat()[..]], true),
@@ -527,7 +527,7 @@ mod tests {
     const CONTINUATION: &[u8] = b"\0\0\x01\x09\0\0\0\0\x01\x84";
 
     #[tokio::test(start_paused = true)]
-    async fn between_http2_requests_whole_frames_are_no_head() {
+    async fn complete_frames_between_http2_requests_start_no_head_timeout() {
         let (monitor, _) = started();
         monitor.read(PREFACE);
         monitor.request_begins(Version::HTTP_2);
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_http2_head_that_does_not_end_closes_the_connection() {
+    async fn unfinished_http2_header_block_or_frame_aborts_the_connection() {
         for begun in [HEADERS, &HEADERS[..4], &PING[..10]] {
             for at_work in [false, true] {
                 let (monitor, limits) = started();
@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_are_taken_at_a_rate_or_the_connection_closes() {
+    async fn connection_is_aborted_if_responses_are_read_below_the_minimum_rate() {
         let (monitor, limits) = started();
         let slot = monitor.response_queued(1000, false);
         assert!(continues(&monitor));
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_flows_does_not_excuse_one_that_stands_still() {
+    async fn stalled_response_times_out_although_another_makes_progress() {
         let (monitor, limits) = started();
         let stuck = monitor.response_queued(50, true);
         let flowing = monitor.response_queued(10_000, true);
@@ -604,7 +604,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn while_others_wait_for_memory_the_timeout_is_shorter() {
+    async fn write_timeout_is_shorter_while_others_wait_for_memory() {
         let responses = Arc::new(ResponseBudget::new(100));
         let limits = Limits {
             write_timeout: Duration::from_secs(60),
@@ -634,7 +634,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_wait_while_the_network_takes_nothing() {
+    async fn responses_wait_while_the_socket_is_blocked() {
         let (monitor, _) = started();
         // The task's own waker: clones of `Waker::noop` compare equal only in optimised builds.
         let waker = &std::future::poll_fn(|cx| std::task::Poll::Ready(cx.waker().clone())).await;
