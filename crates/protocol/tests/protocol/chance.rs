@@ -21,12 +21,12 @@ impl Chance {
         mix(self.0)
     }
 
-    /// A number in `from..to`.
+    /// Returns a number in `from..to`.
     pub fn range(&mut self, from: u64, to: u64) -> u64 {
         from + self.next() % (to - from)
     }
 
-    /// True in `n` of a thousand cases.
+    /// Returns true in `n` of a thousand cases.
     pub fn permille(&mut self, n: u64) -> bool {
         self.next() % 1000 < n
     }
@@ -35,7 +35,7 @@ impl Chance {
         &of[usize::try_from(self.next() % of.len() as u64).unwrap()]
     }
 
-    /// A time shorter than `limit`, to the microsecond.
+    /// Returns a duration below `limit`, in whole microseconds.
     pub fn within(&mut self, limit: Duration) -> Duration {
         let micros = u64::try_from(limit.as_micros()).unwrap();
         Duration::from_micros(self.next() % micros.max(1))

@@ -1,5 +1,5 @@
 //! Tests of the server over loopback, with correct, malformed, slow and concurrent clients.
-#![allow(clippy::unwrap_used)] // a test that cannot go on fails
+#![allow(clippy::unwrap_used)] // a panic is the right way to fail a test
 
 mod access;
 mod addresses;

@@ -31,7 +31,8 @@ async fn three_within(limit: Duration) -> Vec<Member> {
     cluster(3, config).await
 }
 
-/// How many replicas answered, and whether they are named.
+/// Returns the number of replicas that responded and the number of all replicas, from the header
+/// `Ringwood-Replicas`.
 fn replicas(answer: &Answer) -> (usize, usize) {
     let (some, all) = answer
         .header("ringwood-replicas")

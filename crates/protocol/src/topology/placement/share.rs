@@ -123,7 +123,7 @@ mod tests {
     fn shares_follow_weights_within_zone_limits() {
         let plain = of_zones(256, 3, &[(100, 1), (100, 1), (100, 1), (100, 1)]);
         assert_eq!(plain, [fixed(192); 4]);
-        // A heavy zone holds no partition twice as long as there are zones enough.
+        // A heavy zone holds at most one replica of a partition if there are enough zones.
         let heavy = of_zones(256, 3, &[(900, 9), (50, 1), (50, 1), (50, 1)]);
         assert_eq!(heavy[0], fixed(256));
         assert!(
@@ -131,7 +131,7 @@ mod tests {
                 .iter()
                 .all(|&share| share.abs_diff(fixed(512) / 3) < 3)
         );
-        // Two zones for three replicas: each has one at least.
+        // With two zones for three replicas, each zone holds at least one.
         assert_eq!(
             of_zones(256, 3, &[(900, 9), (1, 1)]),
             [fixed(512), fixed(256)]

@@ -60,7 +60,7 @@ fn primaries(table: &[Vec<NodeId>], node: NodeId) -> usize {
     table.iter().filter(|row| row[0] == node).count()
 }
 
-/// Replicas that must be copied to where they were not.
+/// Returns the number of replicas that must be copied to a new node.
 fn moves(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
     let new = |(old, new): (&Vec<NodeId>, &Vec<NodeId>)| {
         new.iter().filter(|node| !old.contains(node)).count()
@@ -106,7 +106,7 @@ fn placement_2_equal_nodes_get_equal_replicas_and_primaries() {
                 assert!(max as f64 <= mean.ceil(), "{nodes} nodes: {max} of {mean}");
             }
             for one in &machines {
-                // In proportion to what it holds, rounded up or down.
+                // A node is the primary for a third of its replicas, rounded up or down.
                 let share = load(table, one.node) as f64 / 3.0;
                 let first = primaries(table, one.node) as f64;
                 assert!((first - share).abs() < 1.0, "{first} of {share}");
@@ -316,13 +316,13 @@ proptest! {
             let goal = if balance { Goal::Balance } else { Goal::Repair };
             let placement = run(&machines, &table, wants, goal);
             check_shape(&machines, &placement, wants, goal);
-            // placement-4: also when nodes come in another order.
+            // placement-4: the result does not depend on the order of the nodes.
             let mut reversed = machines.clone();
             reversed.reverse();
             prop_assert_eq!(&run(&reversed, &table, wants, goal), &placement);
             table = placement.table;
             if balance {
-                // Nothing is left to do.
+                // Balancing a balanced table changes nothing.
                 let again = run(&machines, &table, wants, Goal::Balance);
                 prop_assert_eq!(moves(&table, &again.table), 0);
                 prop_assert_eq!(&again.table, &table);
@@ -345,7 +345,7 @@ proptest! {
         }
     }
 
-    /// The share of each node with three replicas, zones and weights: computed, and then held.
+    /// Computes each node's share from the zones and weights, and compares it with the placement.
     #[test]
     fn placement_2_every_node_meets_its_quota(machines in clusters(), wants in 1usize..5) {
         let candidates: Vec<_> = machines.iter().map(|one| Candidate {

@@ -124,7 +124,7 @@ impl World {
             counter: next,
         };
         self.counted.push((dot, by, false));
-        // Acknowledged: a second replica has it.
+        // The increment is acknowledged, so a second replica must have it.
         self.deliver(self.sent.len() - 1, (at + 1) % NODES);
     }
 
@@ -158,7 +158,7 @@ impl World {
             if self.shortcut == Shortcut::DeletesCountDown {
                 let says = counter::value(&read).unwrap_or(0);
                 self.count(at, -i64::try_from(says).unwrap());
-                self.counted.pop(); // no client's increment
+                self.counted.pop(); // this decrement is not a client's increment
                 continue;
             }
             self.mint(at, delete.clone());

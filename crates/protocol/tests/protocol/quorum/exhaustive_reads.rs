@@ -363,7 +363,7 @@ impl Scope {
 #[ignore = "slow"]
 fn read_2_no_read_returns_a_previously_superseded_version() {
     let mut all = BTreeMap::new();
-    // With one repair, or with one version more, there are two million states each.
+    // A search with one repair, or with one more version, has two million states.
     let long = std::env::var_os("RINGWOOD_COORDINATOR_STATES").is_some();
     let sizes: &[_] = match long {
         true => &[(3, 0), (3, 1), (4, 0)],

@@ -20,7 +20,7 @@ use crate::search::fingerprint;
 
 const WRITES_MAX: usize = 3;
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Message {
     Mint(u64, usize, Attempt, Hlc, Hlc),
@@ -35,7 +35,7 @@ enum Message {
 struct State {
     replicas: Vec<Shared<Replica>>,
     writes: Vec<Asked>,
-    /// The oldest first; sorted where any may be the next.
+    /// The messages in flight, oldest first. They are sorted if any of them may arrive next.
     messages: Vec<Message>,
     left: Bound,
     now: Time,
@@ -48,7 +48,7 @@ struct Asked {
     coordinator: Option<Shared<Write>>,
     is_answered: bool,
     acknowledged: Option<Version>,
-    /// Which writes were acknowledged when it began.
+    /// The writes that were already acknowledged when this write began.
     behind: [bool; WRITES_MAX],
 }
 
@@ -79,7 +79,7 @@ impl<T> Hash for Shared<T> {
 #[derive(Clone, Copy, Debug, Hash)]
 struct Bound {
     writes: usize,
-    /// A message is lost, or a coordinator's time is up while messages are under way.
+    /// The number of faults. A fault is a lost message, or a timeout while messages are in flight.
     faults: u8,
     /// How often a message may overtake older ones. `None` means no limit.
     overtakings: Option<u8>,

@@ -125,7 +125,7 @@ fn late_or_failed_state_is_fetched_from_another_replica() {
     // The read waits a little longer for n1, which may be stale.
     read.state(1, &[4]);
     read.expect("repair n1 5; over");
-    // Or fails at once.
+    // If n1 fails, the read fetches the state from n2 immediately.
     let mut read = started(&plan);
     read.digest(2, &[5]);
     read.failed(1, Failure::Unreachable);

@@ -119,7 +119,7 @@ struct Running {
     /// Whether this is a strict last-write-wins write, whose order is checked.
     strict: bool,
     tombstone: bool,
-    /// Writes acknowledged before it began.
+    /// The writes that were acknowledged before this write began.
     before: u64,
     reply: Option<Outcome>,
     abandoned: bool,
@@ -158,7 +158,7 @@ pub struct World {
     minted: Vec<Kept>,
     purged: Vec<Purged>,
     acknowledged: u64,
-    /// Writes that begin when this one is answered.
+    /// For a write, the write that begins when it gets its reply.
     chains: BTreeMap<usize, usize>,
     wiped: Option<u64>,
     /// The next write is coordinated by the node that has not received the last one.

@@ -72,7 +72,7 @@ fn write_2_a_superseded_write_is_re_versioned_above_the_conflict() {
     write.minted(1, 1001);
     write.expect("store n1 #1 e1 1001; store n2 #1 e1 1001");
     write.older(2, 1, 1500);
-    // n1 may still hold it: then the order is right.
+    // The write waits for n1, whose acceptance would still complete the order quorum.
     write.expect("");
     write.older(1, 1, 1400);
     write.expect("mint n3 #2 e1 (1500, 1750]");
@@ -320,7 +320,7 @@ fn fallback_node_mints_siblings_if_all_replicas_are_down() {
     write.expect("mint n7 for n1 #1 e1 (0, 1250]");
     write.minted(1, 1001);
     write.expect("hint n2 at n8 #1; hint n3 at n9 #1; applied 1001 []/3 +1");
-    // Rule 3: in a last-write-wins namespace it may not.
+    // Rule 3: a fallback node must not mint in a last-write-wins namespace.
     plan.conflict = Conflict::LastWriteWins;
     plan.write().expect("not applied: NobodyMints; over");
 }
@@ -386,7 +386,7 @@ fn write_during_a_move_needs_a_quorum_of_the_new_set_too() {
     let mut write = plan.write();
     write.minted(1, 1001);
     write.skip_effects();
-    // Old: 1, 2, 3. New: 2, 3, 4.
+    // The old replica set is 1, 2 and 3. The new one is 2, 3 and 4.
     write.held(2, 1);
     write.expect("");
     write.held(4, 1);

@@ -14,7 +14,7 @@ fn node(n: u64) -> NodeId {
 }
 
 /// Figure 8 of the Raft paper, with three nodes: an entry of an old term on a majority is not
-/// committed, for a node without it may still be elected.
+/// committed, because a node without it may still be elected.
 fn figure_8(planted: Planted) -> Option<String> {
     let mut small = Small::new(3, 3, true, planted);
     small.elect(1, &[2]);
@@ -31,17 +31,17 @@ fn figure_8(planted: Planted) -> Option<String> {
     );
     small.crash(1, 0);
     small.crash(3, 0);
-    // 1 does not know of term 3 yet.
+    // Node 1 has not seen term 3 yet.
     small.elect(1, &[2]);
     assert_eq!((small.role(1), small.term(1)), (Role::Leader, 4));
-    // Its first entry goes to a majority, its entry of term 4 does not.
+    // Node 1 replicates its first entry to a majority, but not its entry of term 4.
     let reply = |body: &Body| matches!(body, Body::AppendReply { .. });
     while small.last(2) < 2 {
         assert!(small.pass_one(1, 2, |body| matches!(body, Body::Append { .. })));
         assert!(small.pass_one(2, 1, reply));
     }
     small.crash(1, 0);
-    // 3 has the later term at its end, and is elected by 2.
+    // The last entry of node 3 has the later term, so node 2 votes for it.
     small.elect(3, &[2]);
     assert_eq!(small.role(3), Role::Leader);
     small.talk(&[2, 3]);
@@ -81,11 +81,11 @@ fn change_before_commit(planted: Planted) -> Option<String> {
     if refused {
         return small.violation;
     }
-    // {2, 4} is a majority of {1, 2, 4}: it commits.
+    // {2, 4} is a majority of {1, 2, 4}, so node 2 commits the change.
     small.talk(&[2, 4]);
     small.wake(2);
     small.talk(&[2, 4]);
-    // {1, 3} is a majority of {1, 2, 3}: 1 is elected, and goes on.
+    // {1, 3} is a majority of {1, 2, 3}, so node 1 is elected and commits too.
     small.crash(1, 0);
     small.elect(1, &[3]);
     small.talk(&[1, 3]);
@@ -270,7 +270,7 @@ fn lagging_learner_is_not_promoted() {
 }
 
 fn lagging_learner(planted: Planted) {
-    // Three nodes form a majority without it, so only its lag can prevent the promotion.
+    // Three nodes form a majority without the learner, so only its lag can prevent the promotion.
     let mut small = Small::new(4, 3, true, planted);
     small.elect(1, &[2]);
     small.talk(&[1, 2, 3]);
@@ -291,7 +291,7 @@ fn empty_member_installs_a_snapshot_from_before_it_joined() {
     for number in 1..6 {
         small.propose(1, number);
     }
-    // Cut before 2 is a member.
+    // Take the snapshot before node 2 is a member.
     small.compact(1);
     small.change(1, 9, Change::AddLearner(node(2)));
     small.talk(&[1, 2]);
@@ -460,7 +460,8 @@ fn a_node_removed_by_an_uncommitted_change_still_stands_for_election() {
     small.talk(&[1, 2]);
     small.wake(1);
     small.talk(&[1, 2]);
-    // 2 does not hear of it, and its log is too short for 1's vote: only 1 can lead.
+    // Node 2 does not receive the change, so its log is too short to get the vote of node 1. Only
+    // node 1 can become the leader.
     small.change(1, 1, Change::Remove(node(1)));
     small.lose_all();
     small.crash(1, 0);
@@ -508,9 +509,9 @@ fn raft_5_a_response_to_an_earlier_round_confirms_no_later_read() {
     small.talk(&[1, 2, 3]);
     let first = small.read(1, 1);
     let reply = |body: &Body| matches!(body, Body::AppendReply { .. });
-    // 2 has answered the first read's round; the answer is still under way.
+    // Node 2 responds to the round of the first read. The response stays in flight.
     small.pass(1, 2);
-    // Meanwhile another leads, and something is acknowledged by it.
+    // Meanwhile, node 3 becomes the leader and acknowledges a write.
     let answers: Vec<_> = small
         .net
         .iter()

@@ -23,7 +23,7 @@ pub type Planted = Option<ringwood_protocol::raft::injected_bugs::Plant>;
 #[cfg(not(feature = "plant"))]
 pub type Planted = Option<std::convert::Infallible>;
 
-/// A message under way: from, to.
+/// A message in flight, after its sender and its receiver.
 pub type Flying = (u64, u64, Message);
 
 #[derive(Clone)]
@@ -56,14 +56,14 @@ fn tuning() -> Tuning {
     Tuning {
         election: Duration::ZERO,
         heartbeat: Duration::ZERO,
-        // One entry a message: each may arrive without the next.
+        // Send one entry per message, so that each entry can arrive without the next.
         append_len_max: 1,
         ..Tuning::default()
     }
 }
 
 impl Small {
-    /// `voters` of `nodes` nodes, numbered from 1.
+    /// Creates `nodes` nodes, numbered from 1. The first `voters` of them are voters.
     pub fn new(nodes: u64, voters: u64, quick_disks: bool, planted: Planted) -> Self {
         let mut first = Stored::bootstrapped(NodeId::new(1), Arc::from([]));
         first.snapshot.members = Members::of_voters((1..=voters).map(NodeId::new));
@@ -96,7 +96,7 @@ impl Small {
 
     /// Returns a hash that is equal for equivalent states.
     pub fn fingerprint(&self) -> u64 {
-        // The net is a set.
+        // The order of the messages in flight must not affect the hash.
         let net = self.net.iter().map(fingerprint).fold(0, u64::wrapping_add);
         fingerprint(&(&self.nodes, net, &self.chosen, &self.leaders))
     }
@@ -136,7 +136,7 @@ impl Small {
         self.input(node, Input::Transfer { to });
     }
 
-    /// The oldest batch that waits becomes durable.
+    /// Makes the node's oldest pending batch durable.
     pub fn written(&mut self, node: u64) {
         let one = self.nodes.get_mut(&node).unwrap();
         let Some(batch) = one.queue.pop_front() else {
@@ -171,7 +171,7 @@ impl Small {
         self.restart(node, Stored::newcomer(NodeId::new(node), term, last));
     }
 
-    /// Takes a message out of the net and gives it to its receiver.
+    /// Removes a message from the network and delivers it to its receiver.
     pub fn deliver(&mut self, at: usize) {
         let (from, to, message) = self.net.remove(at);
         let from = NodeId::new(from);
@@ -209,7 +209,7 @@ impl Small {
         panic!("they never stop talking");
     }
 
-    /// Everything under way is lost.
+    /// Drops all messages in flight.
     pub fn lose_all(&mut self) {
         self.net.clear();
     }
@@ -278,7 +278,7 @@ impl Small {
 
     fn restart(&mut self, id: u64, durable: Stored) {
         let stored = durable.clone();
-        #[allow(unused_mut)] // not without the feature
+        #[allow(unused_mut)] // only the feature `plant` needs `mut`
         let mut group = RaftNode::restore(NodeId::new(id), 0, self.now, stored, tuning()).unwrap();
         #[cfg(feature = "plant")]
         if let Some(defect) = self.planted {

@@ -29,7 +29,7 @@ use member::{Member, SnapshotState};
 /// An injected bug in the caller of Raft. The checks must detect each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeDefect {
-    /// Messages that wait for a batch leave before it is durable.
+    /// Messages that must wait for a batch are sent before it is durable.
     AckBeforeDurable,
     /// `Persisted` is reported before the batch is durable.
     PersistedEarly,
@@ -37,11 +37,11 @@ pub enum NodeDefect {
     VoteNotPersisted,
     /// The term is not written.
     TermNotPersisted,
-    /// A conflicting tail is overwritten but not cut.
+    /// A conflicting tail of the log is overwritten but not truncated.
     TailNotCut,
     /// Reads are served at the local commit index, without ReadIndex.
     LocalReads,
-    /// A snapshot is installed without the state moving with it.
+    /// A snapshot is installed, but the applied state is not replaced.
     SnapshotWithoutState,
 }
 
@@ -49,9 +49,9 @@ pub enum NodeDefect {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// How long faults go on.
+    /// The duration of the phase with faults.
     pub chaos: Duration,
-    /// How long the world has to converge.
+    /// The time within which the group must then converge.
     pub heal: Duration,
     pub defect: Option<NodeDefect>,
     /// Nearly every vote is followed by a crash.
@@ -78,10 +78,10 @@ impl Plan {
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub seed: u64,
-    /// The same for two runs of one seed.
+    /// A hash of the run. Two runs of one seed must have the same hash.
     pub trace: u64,
     pub violation: Option<String>,
-    /// Nothing unsafe happened, but the world did not converge.
+    /// Whether the group failed to converge without violating a safety invariant.
     pub only_stuck: bool,
     pub counts: BTreeMap<&'static str, u64>,
 }
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// Carries out the effects of one step, and sets the next alarm.
+    /// Performs the effects of one step, and sets the next timer.
     fn carry_out(&mut self, id: NodeId) {
         while let Some(effect) = self.members.get_mut(&id).unwrap().poll() {
             match effect {
@@ -403,7 +403,7 @@ impl World {
         }
     }
 
-    /// A received snapshot replaces the state; it must be one of history.
+    /// Replaces the state with a received snapshot, which must match the reference history.
     fn install(&mut self, id: NodeId, snapshot: &Snapshot) {
         let applied = self.members[&id].applied;
         if snapshot.index <= applied {
@@ -423,7 +423,7 @@ impl World {
         }
     }
 
-    /// Group commit: one write in flight, which carries everything that is queued when it begins.
+    /// Starts a group commit: a single disk write with all batches that are queued now.
     fn start_writing(&mut self, id: NodeId) {
         let member = self.members.get_mut(&id).unwrap();
         let Some(number) = member.queue.back().map(|batch| batch.number) else {

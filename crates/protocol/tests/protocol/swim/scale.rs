@@ -19,7 +19,8 @@ struct Figures {
     /// The time from a failure until the first and the last node see it as suspicious, and as down.
     suspicious: (Duration, Duration),
     down: (Duration, Duration),
-    /// Bytes that each node sends in a second, on average: before anything happens, and around a death.
+    /// The mean bytes that a node sends per second: before a failure (`quiet`), and around it
+    /// (`busy`).
     quiet: u64,
     busy: u64,
     false_suspicions: usize,

@@ -139,8 +139,8 @@ fn a_paused_node_suspects_only_itself() {
 #[test]
 #[ignore = "slow"]
 fn no_failure_is_proposed_while_many_nodes_are_down() {
-    // A network that breaks into two of five and three of five; into halves; and a zone of three of
-    // nine that dies.
+    // The cases: a partition of five nodes into two and three, a partition into equal halves, and
+    // the failure of a zone with three of nine nodes.
     for (nodes, gone, dies) in [(5, 2, false), (4, 2, false), (9, 3, true)] {
         let mut world = calm(nodes);
         if dies {
@@ -255,7 +255,7 @@ struct Alone {
 }
 
 impl Alone {
-    /// Node 1 in its second life, of three.
+    /// Creates the detector of node 1, in its second generation, in a cluster of three nodes.
     fn new() -> Self {
         let detector = Detector::new(node(1), 2, Tuning::default(), 1, Time::ZERO);
         let mut alone = Self {

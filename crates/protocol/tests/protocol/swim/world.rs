@@ -30,13 +30,13 @@ pub struct Plan {
     pub seed: u64,
     pub nodes: u64,
     pub tuning: Tuning,
-    /// Of a thousand messages, how many are lost.
+    /// Lost messages, per thousand.
     pub loss: u64,
     pub delay_max: Duration,
     /// Random faults occur until this time.
     pub faults_until: Time,
     pub end: Time,
-    /// Proposals are carried out.
+    /// Whether proposed failures are committed.
     pub commits: bool,
     /// Whether to record every node's view of the others, for comparison.
     pub compares: bool,
@@ -45,7 +45,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Without faults.
+    /// Returns a plan without faults.
     pub fn calm(seed: u64, nodes: u64, tuning: Tuning) -> Self {
         Self {
             seed,
@@ -62,7 +62,7 @@ impl Plan {
         }
     }
 
-    /// With a mix of faults that depends on the seed.
+    /// Returns a plan with a mix of faults that depends on the seed.
     pub fn wild(seed: u64) -> Self {
         let mut chance = Chance::new(seed);
         let tuning = Tuning {
@@ -114,7 +114,7 @@ enum Event {
 pub struct Node {
     pub detector: Option<Detector>,
     generation: u64,
-    /// Its clock began this much before the world's.
+    /// The time by which the node's clock is ahead of the simulation's clock.
     offset: Duration,
     paused_until: Time,
     /// The messages that arrived while it was paused.
@@ -128,11 +128,11 @@ pub struct Node {
     away: Away,
 }
 
-/// When most members could not reach a node.
+/// A period in which most members could not reach a node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Away {
     is_away: bool,
-    /// The last time that it was away, or is: from when to when.
+    /// The start and the end of the latest period, which may still continue.
     from: Time,
     to: Time,
 }
@@ -249,7 +249,7 @@ impl World {
         self.nodes[&observer].detector.as_ref()?.state(of)
     }
 
-    /// Those whose process runs.
+    /// Returns the nodes whose process is running.
     pub fn alive(&self) -> Vec<NodeId> {
         let alive = self
             .nodes
@@ -277,7 +277,7 @@ impl World {
 
     pub fn start(&mut self, id: NodeId) {
         if !self.standings.iter().any(|standing| standing.node == id) {
-            return; // removed while it was away
+            return; // the node was removed while it was down
         }
         let (seed, now) = (self.chance.next(), self.now);
         let node = self.nodes.get_mut(&id).unwrap();
@@ -446,7 +446,7 @@ impl World {
             return;
         }
         node.wake_at = None;
-        // A paused one wakes when it resumes.
+        // A paused node wakes when it resumes.
         if node.paused_until <= now {
             self.input(id, Input::Wake);
         }

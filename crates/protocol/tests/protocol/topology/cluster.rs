@@ -180,7 +180,7 @@ impl Cluster {
         self.p0().transition.as_ref().unwrap().began
     }
 
-    /// The replica, or the joiner, on a node.
+    /// Returns the replica on node `n`, which may still be joining.
     pub fn on(&self, n: u64) -> Replica {
         let mut members = self.p0().members();
         *members.find(|one| one.node == node(n)).unwrap()

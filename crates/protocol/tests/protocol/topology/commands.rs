@@ -131,7 +131,7 @@ fn topology_20_node_states_change_only_by_legal_transitions() {
     ] {
         assert_eq!(cluster.refuses(command), gone);
     }
-    // Its name is free again, for another node.
+    // Another node can reuse the name of the removed node.
     let mut other = new_node(5);
     other.name = "n2".into();
     cluster.must(Command::AddNode { node: other });
@@ -268,7 +268,7 @@ fn a_node_does_not_replace_replicas_of_partitions_it_hosts() {
 
 #[test]
 fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
-    // One partition on its way from 3 to 4.
+    // The only partition is moving from node 3 to node 4.
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.begin_move(&[1, 2, 4]);
@@ -298,7 +298,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
             previous: 5,
             start: 6,
         });
-        // A machine of the old cluster comes back under its name, as another node.
+        // A machine of the old cluster joins with its old name and a new node id.
         let mut again = new_node(2);
         again.id = node(9);
         after.must(Command::AddNode { node: again });
@@ -522,7 +522,7 @@ fn a_duplicate_command_returns_its_outcome_without_effect() {
     cluster.must(Command::DropNamespace { id });
     let epoch = cluster.epoch();
     assert_eq!(cluster.topology.apply(&request(1, "a")), first);
-    // Refused then, it does not take effect now that it could.
+    // A duplicate of a refused command is refused again, although it could succeed now.
     assert_eq!(cluster.topology.apply(&request(2, "a")), refused);
     assert_eq!(cluster.epoch(), epoch);
 }

@@ -25,7 +25,7 @@ fn one_node_becomes_three_and_every_stage_waits_for_its_barrier() {
     assert_eq!(cluster.on(2).node, node(2));
     let again = cluster.refuses(Command::Begin { partition: P0 });
     assert_eq!(again, Refused::Moving { partition: P0 });
-    // From N − W + 1 of one: the one.
+    // The joiner must stream from N − W + 1 replicas, which here is the only replica.
     assert_eq!(few(cluster.refuses(cluster.streamed(vec![]))), (0, 1));
     assert!(matches!(
         cluster.refuses(cluster.read_new(vec![])),
@@ -54,7 +54,7 @@ fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
     cluster.want(&[4, 1, 3]);
     let before = cluster.epoch();
     cluster.must(Command::Begin { partition: P0 });
-    // topology-4: the leaver alone is enough, but only once it has applied the join.
+    // topology-4: the leaving replica suffices as the only source, once it has applied the join.
     let early = vec![cluster.word_at(2, before)];
     assert_eq!(few(cluster.refuses(cluster.streamed(early))), (0, 2));
     assert_eq!(
@@ -72,7 +72,7 @@ fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
         [1, 2, 3],
         "the old set until nobody needs it"
     );
-    // N − R + 1 of the old set, and not of the new one.
+    // This stage needs attestations from N − R + 1 replicas of the old set, not of the new one.
     assert_eq!(
         few(cluster.refuses(cluster.use_new(cluster.word(&[1, 4])))),
         (1, 2)
@@ -186,7 +186,7 @@ fn an_abort_takes_one_commit_before_read_new_and_two_after() {
     cluster.must(cluster.abort());
     let moves = cluster.p0().transition.clone().unwrap();
     assert_eq!(moves.stage, Stage::Back);
-    // N − R + 1 of the new set have to know that the old one is read again.
+    // N − R + 1 replicas of the new set must have applied the epoch that reads the old set again.
     let stale = vec![cluster.word_at(1, read), cluster.word_at(4, read)];
     assert_eq!(few(cluster.refuses(cluster.abort_done(stale))), (0, 2));
     assert_eq!(
@@ -439,7 +439,7 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     assert_eq!(few(cluster.refuses(forget(cluster.word(&[1, 2])))), (2, 3));
     cluster.must(forget(cluster.word(&[1, 2, 3])));
     assert!(cluster.p0().retired(first).is_none());
-    // If the minter goes before that, its dots are settled like any others.
+    // If the origin is retired before its gaps are closed, its dots are settled like any others.
     cluster.must(new_incarnation(2, 79));
     for gone in [second.incarnation, third] {
         assert_eq!(
@@ -477,7 +477,8 @@ fn an_incarnation_is_settled_stage_by_stage() {
     let refused = cluster.refuses(close(&[(1, retired), (2, retired), (3, early)]));
     assert_eq!(few(refused), (2, 3));
     cluster.must(close(&[(1, retired), (2, retired), (3, retired)]));
-    // All current replicas, rebuilding ones too, at the epoch that closed it.
+    // All current replicas, including rebuilding ones, must attest at the epoch that closed the
+    // incarnation.
     let stale = vec![
         cluster.word_at(1, retired),
         cluster.word(&[2])[0],

@@ -57,14 +57,14 @@ fn a_plan_lists_moves_reasons_and_duration() {
     let missing = |to| (None, Some(to), MoveReason::Missing);
     assert_eq!(moves, [missing(2), missing(3)]);
     assert_eq!(plan.bytes, 200 * MIB);
-    // The one source sends both, at 50 MB/s.
+    // The only source sends both copies, at 50 MB/s.
     assert_eq!(plan.time, Duration::from_millis(4194));
     assert_eq!(plan.loads[&node(1)].bytes_out, 200 * MIB);
     assert_eq!(plan.loads[&node(2)].bytes_in, 100 * MIB);
     assert!(plan.shortages.is_empty());
     cluster.must(plan.command());
     assert_eq!(cluster.topology.due(1), [P0]);
-    // The ring has changed since: the same plan is refused.
+    // The plan has changed the ring, so applying it again is refused.
     assert!(matches!(
         cluster.refuses(plan.command()),
         Refused::RingChanged { .. }

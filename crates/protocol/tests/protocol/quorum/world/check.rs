@@ -15,7 +15,8 @@ impl World {
         self.report.violation.get_or_insert(why);
     }
 
-    /// `write-3`, and rule 3.
+    /// Checks that a write is not minted after its reply or abandonment (`write-3`), and never by a
+    /// fallback node (rule 3).
     pub(super) fn check_mint(&mut self, write: usize, guest_for: Option<NodeId>) {
         let running = &self.writes[&write];
         if running.reply.is_some() || running.abandoned {
@@ -133,7 +134,7 @@ impl World {
         self.check_reads();
         let latest = self.ring.latest();
         let owners = self.ring.at(latest).nodes().to_vec();
-        // A tombstone may have been purged here and not there.
+        // Ignore tombstones, because only some replicas may have purged them.
         let kept = owners
             .iter()
             .map(|node| self.replicas[index(node.get())].kept);

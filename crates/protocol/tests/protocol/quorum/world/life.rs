@@ -26,7 +26,7 @@ impl World {
             5..8 => self.purge(node),
             8..10 => self.learn(node, self.ring.latest()),
             10 => {
-                // One at a time.
+                // At most one replica is down at a time.
                 let down = self.replicas.iter().position(|replica| !replica.up);
                 let node = down.unwrap_or(index(node));
                 self.replicas[node].up ^= true;

@@ -80,7 +80,7 @@ pub(super) struct Running {
     pub(super) read: Read<State>,
     pub(super) replied: bool,
     monotonic: bool,
-    /// Writes acknowledged when it began.
+    /// The writes that were acknowledged before this read began.
     acknowledged: u64,
     /// The latest result of a monotonic read when this read began.
     shown: Option<Version>,

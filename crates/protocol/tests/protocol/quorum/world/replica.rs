@@ -15,7 +15,7 @@ pub enum ReplicaDefect {
     GoneIsHeld,
     /// Row 31: tombstones are ignored in the order check.
     DeadIsNothing,
-    /// Row 38: minted again with the same dot.
+    /// Row 38: a re-versioned write keeps its dot.
     SameDot,
 }
 
@@ -32,7 +32,7 @@ pub struct Replica {
     pub up: bool,
     /// The offset of its wall clock, in milliseconds.
     pub skew_ms: i64,
-    /// The epoch it has applied.
+    /// The epoch that the replica has applied.
     pub epoch: u64,
     pub hybrid: Hlc,
     pub kept: Option<Kept>,

@@ -9,13 +9,13 @@ use super::replica;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Nothing,
-    /// 4 takes the place of 1.
+    /// Node 4 replaces node 1.
     Move,
-    /// The disk of 3 is lost.
+    /// Node 3 loses its disk.
     Wipe,
 }
 
-/// Committed replica sets; that of epoch `e` at `e - 1`.
+/// The committed replica sets. The set of epoch `e` has the index `e - 1`.
 #[derive(Clone, Debug)]
 pub struct Ring {
     pub sets: Vec<ReplicaSet>,
@@ -116,7 +116,8 @@ impl Ring {
     }
 }
 
-/// Rule 11b.
+/// Returns whether all `others` have applied the change, and the new replica has seen every dot
+/// that they have purged (rule 11b).
 fn fence(replicas: &[replica::Replica], newcomer: usize, others: &[usize]) -> bool {
     others.iter().all(|&other| {
         let other = &replicas[other];

@@ -10,7 +10,7 @@ use super::member::{PAUSE_MAX, Read, SnapshotState};
 use super::{NodeDefect, World};
 use crate::chance::mix;
 
-/// Members at most, and nodes that ever were one.
+/// The limits on the current members, and on all nodes that a run creates.
 const MEMBERS_MAX: usize = 5;
 const NODES_MAX: u64 = 12;
 
@@ -160,7 +160,8 @@ impl World {
         }
     }
 
-    /// A node that is no member and never was: a removed one must not come back with its old log.
+    /// Returns a node that has never been a member. A removed node must not return with its old
+    /// log.
     fn spare(&mut self, status: &Status) -> Option<NodeId> {
         let empty = self.members.values().find(|member| {
             !status.members.contains(member.id) && member.durable == Stored::default()

@@ -13,7 +13,7 @@ pub struct History {
     /// The digest of all entries up to each index.
     digests: Vec<u64>,
     leaders: BTreeMap<Term, NodeId>,
-    /// Where each proposal was applied.
+    /// The index at which each proposal was applied.
     landed: BTreeMap<u64, Index>,
     refused: BTreeSet<u64>,
     /// The highest index acknowledged to a client.
@@ -33,7 +33,7 @@ impl History {
         }
     }
 
-    /// Entries committed, and terms that had a leader.
+    /// Returns the numbers of committed entries and of terms that had a leader.
     pub fn size(&self) -> (u64, u64) {
         (self.chosen.len() as u64 - 1, self.leaders.len() as u64)
     }

@@ -13,7 +13,7 @@ use crate::chance::{Chance, mix};
 
 pub struct Member {
     pub id: NodeId,
-    /// `None`: it is down.
+    /// The Raft state machine, or `None` while the member is down.
     pub group: Option<RaftNode>,
     pub life: u64,
     pub durable: Stored,
@@ -25,19 +25,19 @@ pub struct Member {
     pub wake_at: Option<Time>,
     pub paused_until: Time,
     pub reads: BTreeMap<ReadId, Read>,
-    /// The speed of its clock, per thousand.
+    /// The speed of the member's clock, in thousandths of the true speed.
     rate: u64,
     offset: u64,
 }
 
-/// A read that is not answered yet.
+/// A pending read.
 pub struct Read {
     /// The highest acknowledged index when the read began.
     pub floor: Index,
     pub at: Option<Index>,
 }
 
-/// The state that a snapshot holds: a digest of everything applied.
+/// The state in a snapshot: a digest of all applied entries.
 pub struct SnapshotState {
     pub digest: u64,
 }
@@ -48,7 +48,7 @@ impl SnapshotState {
     }
 
     pub fn decode(bytes: &[u8]) -> Self {
-        // A member that never held anything has an empty state.
+        // A member that has applied nothing has an empty state.
         let digest = bytes.try_into().map_or(0, u64::from_le_bytes);
         Self { digest }
     }
@@ -88,12 +88,12 @@ impl Member {
         self.group.as_mut()?.poll_effect()
     }
 
-    /// The time on its own clock.
+    /// Returns the time on the member's clock.
     pub fn local(&self, now: Time) -> Time {
         Time::from_micros(self.offset + now.micros() * self.rate / 1000)
     }
 
-    /// When its own clock will show `local`, or soon after.
+    /// Returns the simulation time at which the member's clock reaches `local`, rounded up.
     pub fn global(&self, local: Time) -> Time {
         let since = local.micros().saturating_sub(self.offset);
         Time::from_micros((since * 1000).div_ceil(self.rate))
@@ -155,5 +155,5 @@ pub fn write(durable: &mut Stored, batch: &Persist, defect: Option<NodeDefect>) 
     }
 }
 
-/// The longest that a pause lasts: longer than any timeout.
+/// The maximum duration of a pause, which exceeds every timeout.
 pub const PAUSE_MAX: Duration = Duration::from_secs(4);

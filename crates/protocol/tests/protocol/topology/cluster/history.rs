@@ -15,7 +15,7 @@ use super::{new_node, node, origin};
 
 use crate::chance::Chance;
 
-/// Partitions of the clusters here.
+/// The number of partitions in the generated clusters.
 const PARTITIONS: u32 = 4;
 
 pub struct History {
@@ -70,7 +70,7 @@ impl History {
         checked.map_err(|why| format!("{why} after {:?}: {outcome:?}", self.log.last()))
     }
 
-    /// A command that comes again is answered as before and changes nothing.
+    /// Repeats a recent command, which must return its earlier outcome and change nothing.
     fn repeat(&mut self) -> Result<(), String> {
         let recent = self.log.len().saturating_sub(1000) as u64;
         let at = usize::try_from(self.chance.range(recent, self.log.len() as u64)).unwrap();
