@@ -651,7 +651,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_round_trip_as_a_command_or_are_rejected(mut bytes: Vec<u8>, kind in 0u8..32) {
+        fn arbitrary_commands_round_trip_or_are_rejected(mut bytes: Vec<u8>, kind in 0u8..32) {
             let _ = Request::from_bytes(&bytes);
             bytes.splice(0..0, [FORMAT, 1, 0, 0, 0, 0, 0, 0, 0, 5, kind]);
             if let Ok(request) = Request::from_bytes(&bytes) {
