@@ -1,6 +1,6 @@
 //! The precheck before a repair, which finds the replicas that have nothing new for this node.
 //!
-//! A source whose seen-clock is ahead by a single write reads its whole partition to find that
+//! A source whose seen-clock is ahead by a single write scans its recent changes to find that
 //! write, and under load some write is always in flight. The precheck therefore takes the peers'
 //! seen-clocks first and the local one a moment later, when those writes have arrived. The repair
 //! skips every peer whose clock the local clock contains.

@@ -53,6 +53,8 @@ const HINTS_GRACE: Duration = Duration::from_secs(3);
 const HINTS_IDLE: Duration = Duration::from_secs(1);
 /// The longest time for which continuing hinted handoff postpones an expedited repair.
 const HINTS_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The minimum time between two rounds for the crashes of nodes that do not replicate the partitions.
+const CRASH_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// A gap of this length between two ticks means that this node may have missed writes.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 
@@ -67,6 +69,9 @@ pub(super) struct Repairs {
     completed: BTreeMap<PartitionId, Time>,
     /// Partitions that go ahead of the periodic repairs, each with its earliest start.
     expedited: BTreeMap<PartitionId, Time>,
+    /// Partitions that are expedited at `next_crash_round`, because a coordinator may have crashed.
+    after_crash: BTreeSet<PartitionId>,
+    next_crash_round: Time,
     /// The partitions whose periodic repair was due at the last survey and has not begun.
     overdue: BTreeSet<PartitionId>,
     /// Expedited partitions for which hints were lost. They do not wait for hinted handoff.
@@ -127,6 +132,7 @@ impl Repairs {
             self.expedite(cx, None);
         }
         self.ticked_at = cx.now;
+        self.begin_crash_round(cx.now);
         self.running.retain(|_, one| !one.has_timed_out(cx.now));
         let batch_len = (mine.len() / BATCHES_PER_ROUND).max(CONCURRENCY_MAX);
         if self.prechecks.has_room_for(batch_len) {
@@ -154,25 +160,52 @@ impl Repairs {
 
     /// Expedites the partitions shared with `peer`, or all partitions if it is `None`.
     pub(super) fn expedite(&mut self, cx: &Context<'_>, peer: Option<NodeId>) {
-        for partition in shared_partitions(cx.topology, cx.me, peer) {
-            let start = cx.now.after(HINTS_GRACE);
+        self.expedite_each(cx.now, shared_partitions(cx.topology, cx.me, peer));
+    }
+
+    fn expedite_each(&mut self, now: Time, partitions: impl IntoIterator<Item = PartitionId>) {
+        let start = now.after(HINTS_GRACE);
+        for partition in partitions {
             self.expedited.entry(partition).or_insert(start);
+        }
+    }
+
+    /// Schedules repairs after `nodes` may have crashed, and returns the partitions shared with them.
+    ///
+    /// The unfinished writes of such a node have neither all their copies nor hints. Its own partitions are
+    /// expedited at once. It may also have coordinated writes to any other partition. Those wait for
+    /// the next crash round, so that a flapping node does not keep the whole cluster repairing.
+    fn on_crashes(&mut self, cx: &Context<'_>, nodes: &[NodeId]) -> Vec<PartitionId> {
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        let (shared, others): (Vec<_>, Vec<_>) = shared_partitions(cx.topology, cx.me, None)
+            .into_iter()
+            .partition(|&id| cx.members(id).any(|one| nodes.contains(&one.node)));
+        self.expedite_each(cx.now, shared.iter().copied());
+        self.after_crash.extend(others);
+        self.begin_crash_round(cx.now);
+        shared
+    }
+
+    fn begin_crash_round(&mut self, now: Time) {
+        if now >= self.next_crash_round && !self.after_crash.is_empty() {
+            self.next_crash_round = now.after(CRASH_ROUND_INTERVAL);
+            let partitions = std::mem::take(&mut self.after_crash);
+            self.expedite_each(now, partitions);
         }
     }
 
     /// Sets the peers that a repair leaves out unless they respond to its precheck. Transfers that
     /// waited for them would take all slots, and so delay the partitions of healthy nodes.
     ///
-    /// A peer that has become unhealthy may have crashed. Its unfinished writes then have neither all
-    /// their copies nor hints. It may have coordinated writes to any partition, so all are expedited.
+    /// A peer that has become unhealthy may have crashed.
     pub(super) fn on_unhealthy(&mut self, cx: &Context<'_>, unhealthy: &[NodeId]) {
         let before = std::mem::replace(&mut self.unhealthy, unhealthy.to_vec());
-        for &node in unhealthy.iter().filter(|node| !before.contains(node)) {
-            // These repairs would wait for the peer. They begin again without it.
-            for partition in shared_partitions(cx.topology, cx.me, Some(node)) {
-                self.cancel(partition);
-            }
-            self.expedite(cx, None);
+        let failed = unhealthy.iter().filter(|node| !before.contains(node));
+        for partition in self.on_crashes(cx, &Vec::from_iter(failed.copied())) {
+            // This repair would wait for the peer. It begins again without it.
+            self.cancel(partition);
         }
     }
 
@@ -294,17 +327,17 @@ impl Repairs {
         }
     }
 
-    /// Expedites all partitions if a peer has registered a new boot. The failure detector does not
+    /// Schedules repairs if a peer has registered a new boot. The failure detector does not
     /// report a crash that ends before the peer is suspected.
     fn notice_restarts(&mut self, cx: &Context<'_>) {
-        let mut has_restarted = false;
+        let mut restarted = Vec::new();
         for node in cx.topology.into_iter().flat_map(Topology::nodes) {
             let before = self.boots.insert(node.id, node.start);
-            has_restarted |= node.id != cx.me && before.is_some_and(|boot| boot != node.start);
+            if node.id != cx.me && before.is_some_and(|boot| boot != node.start) {
+                restarted.push(node.id);
+            }
         }
-        if has_restarted {
-            self.expedite(cx, None);
-        }
+        self.on_crashes(cx, &restarted);
     }
 
     /// Returns the time between two periodic repairs of a partition.
