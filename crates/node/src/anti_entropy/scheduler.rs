@@ -204,6 +204,7 @@ impl Scheduler {
             .filter_map(|(_, transfer)| transfer.next_deadline())
             .chain(self.throttle.next_deadline())
             .chain(self.handoff.next_deadline())
+            .chain(self.tombstone_gc.next_deadline())
             .min()
     }
 

@@ -8,11 +8,14 @@
 //!
 //! The counts are estimates, which `stored` carries over a restart. The first pass of a purge reads every
 //! record and replaces them with exact ones. Later passes read only what its [`PurgeMark`] does not clear.
-//! They recount the dead records, and take the partition's growth from its size on disk. The counts
-//! affect only the time of a repair or a purge, never the versions that may be purged.
+//! They recount the dead records, and take the partition's growth from its size on disk. If such a pass
+//! finds that most expiring records were overwritten in time, it scales the forecast of expiries down.
+//! The counts affect only the time of a repair or a purge, never the versions that may be purged.
 
 mod mark;
 mod stored;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_types::{Kind, NamespaceId, Object, PartitionCount, PartitionId};
+use ringwood_types::{Kind, NamespaceId, Object, PartitionCount, PartitionId, counter};
 
 use self::mark::PurgeMark;
 pub(super) use self::mark::{Pass, Remaining};
@@ -42,6 +45,11 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(60);
 const DOUBLINGS_MAX: u32 = 6;
 /// Expiry times are grouped to within their time to live divided by this, and at least a second.
 const TTL_PARTS: u64 = 8;
+/// The forecast of expiries is scaled down when less than one in this many has come true.
+const CONFIRMED_ONE_IN: u64 = 4;
+
+/// Records that will expire, grouped by rounded expiry time, with the latest time of each group.
+type Expiries = BTreeMap<UnixMillis, (UnixMillis, Amount)>;
 
 /// The namespace and the key at which a pass has stopped.
 pub(super) type Stop = (NamespaceId, Bytes);
@@ -68,6 +76,18 @@ impl Lifetime {
         let each = siblings.map(|one| Self::of_record(one.kind == Kind::Tombstone, one.deadline));
         each.max().unwrap_or(Self::Ended)
     }
+}
+
+/// Returns the time at which the first sibling of `object` becomes garbage. 0 stands for a tombstone.
+///
+/// A tombstone that its counter still needs is left out. That need depends only on the stored siblings,
+/// so it ends only with a write to the key, which the next pass reads.
+pub(super) fn first_garbage_at(object: &Object) -> Option<UnixMillis> {
+    let times = object.siblings().iter().filter_map(|one| match one.kind {
+        Kind::Tombstone => (!counter::is_needed(object, one)).then_some(0),
+        _ => one.deadline,
+    });
+    times.min()
 }
 
 /// A number of records, and the size of their keys and values in bytes.
@@ -124,8 +144,16 @@ struct Forecast {
     /// Whether a key with several siblings has one that is deleted or expires.
     has_dying_siblings: bool,
     dead: Amount,
-    /// Records that will expire, grouped by rounded expiry time, with the latest time of each group.
-    expiring: BTreeMap<UnixMillis, (UnixMillis, Amount)>,
+    /// Every write with a time to live enters this, even if it is overwritten before it expires.
+    expiring: Expiries,
+    /// The expiring records that the current pass has read, unless it reads all records.
+    expiring_read: Expiries,
+    /// The expiries that `expiring` has predicted since the last pass began. That pass may miss them.
+    expired_lately: Amount,
+    /// The earlier predicted expiries that have not been compared with `expired_found` yet.
+    expired_forecast: Amount,
+    /// The expired records that passes have found, less those of the earlier comparisons.
+    expired_found: u64,
     /// The monotonic time of the last request for a repair.
     requested_at: Option<Duration>,
     /// The number of requests since a purge last removed a record or a value.
@@ -164,10 +192,7 @@ impl GarbageForecast {
     /// Notes an object that was written or scanned. Dead siblings count towards the limit of their
     /// key, so their purge is never skipped.
     pub(super) fn on_object(&self, partition: PartitionId, object: &Object) {
-        let mut siblings = object.siblings().iter();
-        if siblings.len() > 1
-            && siblings.any(|one| one.kind == Kind::Tombstone || one.deadline.is_some())
-        {
+        if object.siblings().len() > 1 && first_garbage_at(object).is_some() {
             self.lock(partition).has_dying_siblings = true;
         }
     }
@@ -195,6 +220,9 @@ impl GarbageForecast {
         }
         (forecast.scanned_at, forecast.dead, forecast.read) = Default::default();
         forecast.pass = None;
+        forecast.expiring_read.clear();
+        let expired = std::mem::take(&mut forecast.expired_lately);
+        forecast.expired_forecast.add(expired);
         forecast.disk_len = disk_len;
         forecast.disk_len_max = forecast.disk_len_max.max(disk_len);
         pass
@@ -224,6 +252,15 @@ impl GarbageForecast {
         if is_recount || lifetime <= Lifetime::Until(now) {
             forecast.count(len, lifetime, || now);
         }
+        match lifetime {
+            Lifetime::Until(_) if is_recount => {}
+            Lifetime::Until(deadline) if deadline <= now => forecast.expired_found += 1,
+            Lifetime::Until(deadline) => {
+                let group = (deadline, Amount::record(len));
+                add_expiries(&mut forecast.expiring_read, rounded(deadline, now), group);
+            }
+            Lifetime::Ended | Lifetime::Unlimited => {}
+        }
     }
 
     /// Records that a pass has reached the key `last`, or the end of the partition.
@@ -241,6 +278,7 @@ impl GarbageForecast {
         }
         if pass.base().is_some() {
             forecast.grow_to_disk_len();
+            forecast.correct_expiring();
         }
         forecast.scanned_at = Some(now);
         forecast.mark = pass.finish();
@@ -337,6 +375,29 @@ impl Forecast {
         });
     }
 
+    /// Scales `expiring` down to the share of its expiries that has come true, if that share is small.
+    /// The records that the pass has just read are known to exist, so they count in full.
+    fn correct_expiring(&mut self) {
+        let read = std::mem::take(&mut self.expiring_read);
+        if !(self.expired_forecast).reaches_share(self.scanned, NEGLIGIBLE_ONE_IN) {
+            return;
+        }
+        let forecast = std::mem::take(&mut self.expired_forecast).records;
+        let found = self.expired_found;
+        // A pass finds records before their whole group has expired, so a surplus is carried over.
+        self.expired_found = found.saturating_sub(forecast);
+        if found * CONFIRMED_ONE_IN >= forecast {
+            return;
+        }
+        for (_, amount) in self.expiring.values_mut() {
+            amount.records = amount.records.saturating_mul(found) / forecast;
+            amount.len = amount.len.saturating_mul(found) / forecast;
+        }
+        for (rounded, group) in read {
+            add_expiries(&mut self.expiring, rounded, group);
+        }
+    }
+
     fn count(&mut self, len: usize, lifetime: Lifetime, now: impl FnOnce() -> UnixMillis) {
         let deadline = match lifetime {
             Lifetime::Ended => return self.dead.add(Amount::record(len)),
@@ -347,20 +408,18 @@ impl Forecast {
         if deadline <= now {
             return self.dead.add(Amount::record(len));
         }
-        let width = ((deadline - now) / TTL_PARTS).max(1000).next_power_of_two();
-        let rounded = deadline | (width - 1);
+        let rounded = rounded(deadline, now);
         // Bound the number of groups on a node that never asks for the partitions that are due.
         if !self.expiring.contains_key(&rounded) {
             self.expire(now);
         }
-        let (latest, amount) = self.expiring.entry(rounded).or_default();
-        *latest = deadline.max(*latest);
-        amount.add(Amount::record(len));
+        add_expiries(&mut self.expiring, rounded, (deadline, Amount::record(len)));
     }
 
     fn expire(&mut self, now: UnixMillis) {
         for (_, (_, amount)) in (self.expiring).extract_if(.., |_, (latest, _)| *latest <= now) {
             self.dead.add(amount);
+            self.expired_lately.add(amount);
         }
     }
 
@@ -382,66 +441,14 @@ impl Forecast {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the time that identifies the group of `deadline`, which must be after `now`.
+fn rounded(deadline: UnixMillis, now: UnixMillis) -> UnixMillis {
+    let width = ((deadline - now) / TTL_PARTS).max(1000).next_power_of_two();
+    deadline | (width - 1)
+}
 
-    const PARTITION: PartitionId = PartitionId::new(1);
-    const LEN: usize = 1 << 10;
-
-    /// A partition in which a purge has found 1000 live records.
-    fn scanned() -> GarbageForecast {
-        let forecast = GarbageForecast::new(PartitionCount::new(64).unwrap());
-        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), true, 0));
-        forecast
-    }
-
-    fn write(forecast: &GarbageForecast, count: u32, lifetime: Lifetime) {
-        (0..count).for_each(|_| forecast.on_write(PARTITION, (LEN, lifetime), || 0));
-    }
-
-    /// The seconds at which the partition is requested.
-    fn requests(forecast: &GarbageForecast, seconds: std::ops::Range<u64>) -> Vec<u64> {
-        let due = |at: &u64| forecast.take_due(at * 1000, Duration::from_secs(*at));
-        seconds.filter(|at| due(at) == [PARTITION]).collect()
-    }
-
-    #[test]
-    fn partition_is_due_when_a_quarter_is_deleted_or_has_expired() {
-        let forecast = scanned();
-        write(&forecast, 249, Lifetime::Ended);
-        write(&forecast, 1, Lifetime::Until(100_000));
-        write(&forecast, 1000, Lifetime::Until(u64::MAX));
-        assert_eq!(requests(&forecast, 0..120), [100]);
-    }
-
-    #[test]
-    fn large_partition_is_skipped_until_a_hundredth_is_dead_or_a_day_has_passed() {
-        let forecast = scanned();
-        (0..1000).for_each(|_| forecast.on_scan(PARTITION, (LEN, Lifetime::Unlimited), true, 0));
-        let is_skipped = |now| forecast.is_negligible(PARTITION, now);
-        assert!(!is_skipped(0), "the scan has not ended");
-        forecast.on_span_end(PARTITION, Pass::default(), None, 0);
-        write(&forecast, 19, Lifetime::Ended);
-        assert!(is_skipped(0) && !is_skipped(SKIPPED_MILLIS_MAX));
-        write(&forecast, 1, Lifetime::Until(5000));
-        assert!(is_skipped(4999) && !is_skipped(5000));
-    }
-
-    #[test]
-    fn little_garbage_requests_no_repair() {
-        let forecast = scanned();
-        forecast.reset(PARTITION);
-        write(&forecast, 63, Lifetime::Ended);
-        assert!(requests(&forecast, 0..10).is_empty());
-    }
-
-    #[test]
-    fn requests_back_off_until_a_purge_removes_records() {
-        let forecast = scanned();
-        write(&forecast, 500, Lifetime::Ended);
-        assert_eq!(requests(&forecast, 0..500), [0, 60, 180, 420]);
-        forecast.on_purge(PARTITION, Amount::record(LEN));
-        assert_eq!(requests(&forecast, 500..600), [500, 560]);
-    }
+fn add_expiries(to: &mut Expiries, rounded: UnixMillis, (deadline, added): (UnixMillis, Amount)) {
+    let (latest, amount) = to.entry(rounded).or_default();
+    *latest = deadline.max(*latest);
+    amount.add(added);
 }

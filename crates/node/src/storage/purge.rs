@@ -66,7 +66,7 @@ impl StableClocks {
 pub struct PurgeProgress {
     /// Number of keys purged.
     pub keys: u64,
-    /// Bytes scanned.
+    /// Bytes scanned. Unchanged records that the scan only passes count with a quarter of their size.
     pub len: u64,
     /// The part of those bytes that belonged to purged keys and dropped values.
     pub purged_len: u64,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Error, Iter, ReadOptions, SeqNo, Snapshot};
-use ringwood_types::{Kind, NamespaceId, Object, PartitionId};
+use ringwood_types::{NamespaceId, Object, PartitionId};
 
 use super::{StableClocks, decode, expired};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::storage::export::partition_range;
-use crate::storage::garbage_forecast::{Amount, Lifetime, Pass, Remaining};
+use crate::storage::garbage_forecast::{Amount, Lifetime, Pass, Remaining, first_garbage_at};
 use crate::storage::partition_store::PartitionStore;
 use crate::storage::stored_key::{PREFIX_LEN, StoredKey};
 use crate::storage::stream_session::PartitionKey;
@@ -25,6 +25,8 @@ const RECORD_LEN: usize = 32 << 10;
 const SPAN_LEN: u64 = 1 << 20;
 /// The bytes of unchanged records that one pause of an iterator stands for.
 const PAUSE_LEN: u64 = 64 << 10;
+/// The bytes that such a pause counts as. Unchanged records are not decoded, which makes them cheap.
+const PAUSE_COST: u64 = PAUSE_LEN / 4;
 
 pub(super) struct Span<'a> {
     store: &'a PartitionStore,
@@ -34,7 +36,7 @@ pub(super) struct Span<'a> {
     now: UnixMillis,
     found: Candidates,
     pub(super) pass: Pass,
-    /// The bytes that the span has read, including those of the unchanged records that it has passed.
+    /// The bytes that the span has read, including a share of the unchanged records that it has passed.
     pub(super) read_len: u64,
     pub(super) removed: Amount,
 }
@@ -131,7 +133,7 @@ impl<'a> Span<'a> {
     fn visit(&mut self, namespace: &Arc<Namespace>, iter: &Iter) -> Result<(), NodeError> {
         let len = iter.key().len() + iter.value().len();
         self.read_len += if iter.is_pause() {
-            PAUSE_LEN
+            PAUSE_COST
         } else {
             len as u64
         };
@@ -188,11 +190,7 @@ impl<'a> Span<'a> {
         let siblings = object.siblings();
         let has_dead = siblings.iter().any(|one| one.is_dead(now));
         let has_values = siblings.iter().any(|one| expired::has_expired(one, now));
-        let times = siblings.iter().filter_map(|one| match one.kind {
-            Kind::Tombstone => Some(0),
-            _ => one.deadline,
-        });
-        let dead_from = times.min();
+        let dead_from = first_garbage_at(&object);
         Ok((
             has_dead.then(|| kind(has_values)),
             Lifetime::of_object(&object),
