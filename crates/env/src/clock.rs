@@ -18,6 +18,13 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// Returns the time since a fixed, arbitrary point. It never goes back, and it includes time
     /// spent in suspend if the system has such a clock.
     fn monotonic(&self) -> Duration;
+
+    /// Returns the total time for which the calling thread was ready to run, but had no core.
+    ///
+    /// Default: zero, which is also the result on a system that does not report it.
+    fn thread_wait(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The operating system's clock.
@@ -47,6 +54,17 @@ impl Clock for SystemClock {
 
     fn monotonic(&self) -> Duration {
         crate::platform::monotonic()
+    }
+
+    /// Linux reports the nanoseconds in the second field of this file.
+    #[allow(clippy::disallowed_methods)] // the file belongs to the kernel, not to a store
+    fn thread_wait(&self) -> Duration {
+        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+        let nanos = statistics
+            .split(' ')
+            .nth(1)
+            .and_then(|field| field.parse().ok());
+        Duration::from_nanos(nanos.unwrap_or(0))
     }
 }
 

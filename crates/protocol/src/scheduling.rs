@@ -103,6 +103,8 @@ pub struct Ticket {
 pub struct Round {
     /// The message to send to the other nodes of the region, if any.
     pub announce: Option<Pressure>,
+    /// Whether no short requests have arrived lately. No further round follows until one does.
+    pub is_idle: bool,
 }
 
 /// The work that shares one window.
@@ -266,8 +268,9 @@ impl<W> Scheduler<W> {
             false => SHORT_HOLD,
         };
         self.queues.iter_mut().for_each(FairQueue::remove_idle);
-        self.next_round = (!self.controller.is_idle()).then(|| now.after(ROUND));
-        Some(Round { announce })
+        let is_idle = self.controller.is_idle();
+        self.next_round = (!is_idle).then(|| now.after(ROUND));
+        Some(Round { announce, is_idle })
     }
 
     /// Drops all waiters and forgets all work. Finishing that work has no effect on the windows.

@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::key::InternalKey;
 use crate::range_tombstone::{Fragment, RangeTombstone, RangeTombstones};
 use crate::sstable::{TableMeta, ValueLogMeta};
-use crate::util::rate_limiter::{IoPriority, RateLimiter};
+use crate::util::rate_limiter::{IoPriority, Pauses, RateLimiter};
 
 /// The rules for where output tables end.
 #[derive(Clone, Debug)]
@@ -165,6 +165,7 @@ pub(crate) struct Outputs<'a, T: NewTables> {
     paid: u64,
     /// The start of the work since the last pause, if compactions must pause.
     slice: Option<Duration>,
+    pauses: Pauses,
     made: Vec<TableMeta>,
 }
 
@@ -188,6 +189,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             finished_len: 0,
             paid: 0,
             slice: None,
+            pauses: io_limit.rate.pauses(io_limit.io_priority),
             made: Vec::new(),
         }
     }
@@ -267,9 +269,9 @@ impl<'a, T: NewTables> Outputs<'a, T> {
 
     /// Charges the newly written bytes to the rate limiter, which may sleep. Breaks if cancelled.
     pub(crate) fn pay(&mut self) -> ControlFlow<()> {
-        if let Some(began) = self.slice {
-            self.io_limit.rate.end_slice(began);
-        }
+        let rate = self.io_limit.rate;
+        let paused = self.slice.map(|began| rate.end_slice(began));
+        rate.give_way(&mut self.pauses, paused.unwrap_or_default());
         self.pay_for_written();
         if self.io_limit.io_priority == IoPriority::Compaction {
             self.slice = self.io_limit.rate.begin_slice();

@@ -1,4 +1,5 @@
-//! The I/O rate limiter that flushes, compactions and checkpoint copies share.
+//! Paces background work: the I/O rate limit that flushes, compactions and checkpoint copies share,
+//! and the pauses with which they leave the cores to requests.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -7,12 +8,21 @@ use std::time::Duration;
 
 use ringwood_env::Clock;
 
+use crate::util::locks::lock;
+
 /// Unused allowance accumulates for at most this long.
 const BURST: Duration = Duration::from_millis(100);
 /// The longest single sleep, which bounds the delay of a cancellation.
 const NAP_MAX: Duration = Duration::from_millis(50);
 /// The lowest share of an ingestion, in percent. Unlike a compaction, it has a caller that waits for it.
 const INGESTION_SHARE_MIN: u8 = 50;
+
+/// A job that gives way pauses for this multiple of the time for which it had to wait for a core. It
+/// then keeps about an eighth of a core that other threads need entirely.
+const PAUSE_PER_WAIT: u32 = 6;
+/// The pauses of a flush total at most this fraction of the time since the previous flush began, so
+/// that it ends before the next memtable is full.
+const FLUSH_PAUSES_ONE_IN: u32 = 3;
 
 /// The priority of background I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +45,19 @@ pub(crate) struct RateLimiter {
     share: AtomicU8,
     /// Whether writes are being slowed, which suspends `share`.
     is_behind: AtomicBool,
+    /// Whether jobs pause when they compete for a core.
+    gives_way: AtomicBool,
+    /// The time at which the latest flush began.
+    flushed_at: Mutex<Duration>,
+}
+
+/// The state of one job for [`RateLimiter::give_way`].
+#[derive(Debug)]
+pub(crate) struct Pauses {
+    /// The thread's total wait for a core at the previous call, if the job was giving way then.
+    waited: Option<Duration>,
+    /// The time for which the job may still pause.
+    left: Duration,
 }
 
 #[derive(Debug)]
@@ -60,6 +83,8 @@ impl RateLimiter {
             state: Mutex::new(State::new(bytes_per_second)),
             share: AtomicU8::new(100),
             is_behind: AtomicBool::new(false),
+            gives_way: AtomicBool::new(false),
+            flushed_at: Mutex::default(),
         }
     }
 
@@ -98,6 +123,41 @@ impl RateLimiter {
         self.is_behind.store(is_behind, Ordering::Relaxed);
     }
 
+    pub(crate) fn set_gives_way(&self, gives_way: bool) {
+        self.gives_way.store(gives_way, Ordering::Relaxed);
+    }
+
+    /// Begins the pauses of a flush or a compaction.
+    pub(crate) fn pauses(&self, io_priority: IoPriority) -> Pauses {
+        let left = match io_priority {
+            IoPriority::Compaction => Duration::MAX,
+            IoPriority::Flush => {
+                let now = self.clock.monotonic();
+                let previous = std::mem::replace(&mut *lock(&self.flushed_at), now);
+                now.saturating_sub(previous) / FLUSH_PAUSES_ONE_IN
+            }
+        };
+        Pauses { waited: None, left }
+    }
+
+    /// Pauses a job that has had to wait for a core since the previous call, unless it has already
+    /// `paused` for long enough.
+    ///
+    /// The kernel gives a busy thread half of a contended core. If requests need more than the other
+    /// half, they queue for as long as the job runs. A lower priority would prevent that too, but
+    /// an unprivileged thread cannot raise its priority again when the engine falls behind.
+    pub(crate) fn give_way(&self, pauses: &mut Pauses, paused: Duration) {
+        let is_on =
+            self.gives_way.load(Ordering::Relaxed) && !self.is_behind.load(Ordering::Relaxed);
+        let waited = is_on.then(|| self.clock.thread_wait());
+        if let (Some(before), Some(now)) = (std::mem::replace(&mut pauses.waited, waited), waited) {
+            let wanted = (now.saturating_sub(before) * PAUSE_PER_WAIT).min(NAP_MAX);
+            let pause = wanted.saturating_sub(paused).min(pauses.left);
+            pauses.left -= pause;
+            (self.sleep)(pause);
+        }
+    }
+
     /// Returns the time at which a compaction starts a slice of work, or `None` if it needs no pauses.
     pub(crate) fn begin_slice(&self) -> Option<Duration> {
         let is_limited =
@@ -105,9 +165,10 @@ impl RateLimiter {
         is_limited.then(|| self.clock.monotonic())
     }
 
-    /// Sleeps so that the slice which `began` at that time amounts to the compaction's share.
-    pub(crate) fn end_slice(&self, began: Duration) {
-        self.pause(began, self.share.load(Ordering::Relaxed));
+    /// Sleeps so that the slice which `began` at that time amounts to the compaction's share. Returns
+    /// the length of the pause.
+    pub(crate) fn end_slice(&self, began: Duration) -> Duration {
+        self.pause(began, self.share.load(Ordering::Relaxed))
     }
 
     /// Like [`Self::end_slice`], for an ingestion.
@@ -116,10 +177,12 @@ impl RateLimiter {
         self.pause(began, share.max(INGESTION_SHARE_MIN));
     }
 
-    fn pause(&self, began: Duration, share: u8) {
+    fn pause(&self, began: Duration, share: u8) -> Duration {
         let percent = u32::from(share);
         let worked = self.clock.monotonic().saturating_sub(began);
-        (self.sleep)((worked * (100 - percent) / percent).min(NAP_MAX));
+        let pause = (worked * (100 - percent) / percent).min(NAP_MAX);
+        (self.sleep)(pause);
+        pause
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
@@ -203,6 +266,47 @@ mod tests {
         assert_eq!(clock.monotonic(), began + Duration::from_millis(8));
         limiter.set_behind(true);
         assert_eq!(limiter.begin_slice(), None);
+    }
+
+    /// A clock whose thread has waited for one more millisecond at each call.
+    #[derive(Debug, Default)]
+    struct Contended(ManualClock, std::sync::atomic::AtomicU64);
+
+    impl Clock for Contended {
+        fn wall(&self) -> u64 {
+            self.0.wall()
+        }
+
+        fn monotonic(&self) -> Duration {
+            self.0.monotonic()
+        }
+
+        fn thread_wait(&self) -> Duration {
+            Duration::from_millis(self.1.fetch_add(1, Ordering::Relaxed))
+        }
+    }
+
+    #[test]
+    fn job_that_waits_for_a_core_gives_way_unless_that_would_delay_writes() {
+        let clock = Arc::<Contended>::default();
+        let sleeper = Arc::clone(&clock);
+        let limiter = RateLimiter::new(None, clock.clone(), move |nap| sleeper.0.advance(nap));
+        let paused_ms = |io_priority, already_ms| {
+            let before = clock.monotonic();
+            let mut pauses = limiter.pauses(io_priority);
+            for _ in 0..=10 {
+                limiter.give_way(&mut pauses, Duration::from_millis(already_ms));
+            }
+            (clock.monotonic() - before).as_millis()
+        };
+        assert_eq!(paused_ms(IoPriority::Compaction, 0), 0);
+        limiter.set_gives_way(true);
+        assert_eq!(paused_ms(IoPriority::Compaction, 0), 60);
+        assert_eq!(paused_ms(IoPriority::Compaction, 3), 30);
+        assert_eq!(paused_ms(IoPriority::Flush, 0), 30);
+        assert_eq!(paused_ms(IoPriority::Flush, 0), 10);
+        limiter.set_behind(true);
+        assert_eq!(paused_ms(IoPriority::Compaction, 0), 0);
     }
 
     #[test]

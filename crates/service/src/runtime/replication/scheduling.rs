@@ -27,6 +27,7 @@ impl ReplicationDriver {
 
     fn apply_round(&self, round: Round, share: Share) {
         (self.node.engine()).set_compaction_share(share.compaction_percent());
+        self.node.engine().set_background_gives_way(!round.is_idle);
         // An engine that is behind needs the full speed of its disk.
         self.node
             .set_small_syncs(self.scheduler.is_shared() && self.node.write_delay().is_none());
