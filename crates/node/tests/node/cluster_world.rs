@@ -146,6 +146,8 @@ impl World {
     pub(crate) fn config(&self, at: usize) -> NodeConfig {
         let mut config = NodeConfig::new("store");
         config.hold_upgrade = self.holding.contains(&at);
+        // A hold needs a change of formats, which not every release has.
+        config.previous_release = ringwood_protocol::topology::Release::PREVIOUS;
         let machine = &self.machines[at];
         config.engine.disk = Arc::new(machine.disk.clone());
         config.engine.clock = Arc::<ManualClock>::clone(&machine.clock);

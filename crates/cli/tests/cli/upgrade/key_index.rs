@@ -46,10 +46,7 @@ fn hold_1_configuration_does_not_hold_a_store_with_a_key_index() {
     let node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
     let summary = get_json(&node, "/v1/cluster");
     assert!(summary["upgrade_held"] == false && summary["peer_protocol"] == 16);
-    let status = node.run(&["status", "--check"]);
-    status.assert_stdout("hold came too late");
-    assert_eq!(status.code, 6);
-    crate::cluster::wait_until("the node logs it", || node.log().contains("came too late"));
-    node.run(&["cluster", "upgrade", "finish"]).assert_ok();
-    assert!(!node.run(&["status"]).out.contains("too late"));
+    // This release has the formats of 0.18.0, so the hold has not come too late either.
+    node.run(&["status", "--check"]).assert_ok();
+    assert!(!node.log().contains("came too late"));
 }
