@@ -103,8 +103,6 @@ impl ChangesPlant {
 pub enum TierPlant {
     /// A merge leaves out the tiers between its highest and its lowest level.
     SkippedTier = 192,
-    /// A neighbour joins a merge without the older tables in the tiers below it.
-    UnsupportedNeighbour,
 }
 
 impl TierPlant {

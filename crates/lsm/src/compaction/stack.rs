@@ -69,7 +69,6 @@ impl<'a> Stack<'a> {
                 let is_supported = (level + 1..=self.level).all(|lower| {
                     let mut below = self.overlapping(lower, Span::of(table)).iter();
                     below.all(|table| is_taken(lower, table))
-                        || lower < self.level && TierPlant::UnsupportedNeighbour.is_planted()
                 });
                 if let Err(at) = self.position(level, table)
                     && is_supported

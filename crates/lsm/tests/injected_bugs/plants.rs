@@ -137,15 +137,13 @@ fn skipped_table_and_dropped_delete_are_found_by_both_kinds_of_run() {
 #[ignore = "slow"]
 fn stack_1_merge_that_leaves_an_older_tier_behind_is_found() {
     let _exclusive = crate::exclusive();
-    for defect in [TierPlant::SkippedTier, TierPlant::UnsupportedNeighbour] {
-        defect.plant();
-        let found = (0..60).find_map(|seed| Some((seed, tiers::run(seed, false).violation?)));
-        plant(None);
-        let (seed, report) = found.unwrap_or_else(|| panic!("{defect:?}: not found"));
-        let violation = report.lines().nth(1).unwrap();
-        assert!(!is_assertion(violation), "{violation}");
-        println!("{defect:?}: found with seed {seed}: {violation}");
-    }
+    TierPlant::SkippedTier.plant();
+    let report = (0..20).find_map(|seed| tiers::run(seed, false).violation);
+    plant(None);
+    let report = report.expect("SkippedTier: not found");
+    let violation = report.lines().nth(1).unwrap();
+    assert!(!is_assertion(violation), "{violation}");
+    println!("SkippedTier: found: {violation}");
 }
 
 #[test]

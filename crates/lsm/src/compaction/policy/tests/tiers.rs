@@ -160,6 +160,28 @@ fn a_column_is_merged_whole_only_if_the_disk_has_room_for_it() {
     assert_eq!(inputs(18_000), [1, 2]);
 }
 
+// stack-1
+#[test]
+fn a_neighbour_joins_a_merge_only_with_the_older_tables_below_it() {
+    let inputs = |older_keys| {
+        let version = above_bottom(&[
+            (3, run_of(3, [15, 19], 10)),
+            (4, run_of(2, older_keys, 10)),
+            (5, run_of(1, [0, 19], 10)),
+        ]);
+        let seed = &version.level(5).tables()[0];
+        let stack = Stack::new(&version, 5, seed).down_while(|_, _| true);
+        let stack = stack.with_neighbours(1, &InProgress::default(), u64::MAX);
+        Vec::from_iter(stack.tables_above(BOTTOM).map(|table| table.number.get()))
+    };
+    assert_eq!(inputs([16, 18]), [3, 2, 1]);
+    assert_eq!(
+        inputs([18, 22]),
+        [1],
+        "the table of L4 needs a further bottom table"
+    );
+}
+
 #[test]
 fn a_wide_table_of_a_leveled_store_is_split_in_place() {
     let version = above_bottom(&[
