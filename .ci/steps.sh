@@ -4,10 +4,6 @@
 # Nothing is rebuilt after an edit here, so incremental state would only cost time and disk space.
 # One codegen unit per crate needs the least CPU time.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
-# rustc allocates with jemalloc. Huge pages save 3 to 8 % of its time on a virtual machine.
-if [[ -e /sys/kernel/mm/transparent_hugepage/enabled ]]; then
-    export MALLOC_CONF=thp:always,metadata_thp:always
-fi
 # nextest hides the output of tests that pass, and with it a skip that must fail a job on GitHub.
 if [[ -n ${GITHUB_ACTIONS:-} ]]; then
     export NEXTEST_SUCCESS_OUTPUT=immediate

@@ -26,12 +26,6 @@ pub(crate) fn command(directory: &Path) -> Command {
             command.env_remove(name);
         }
     }
-    // rustc allocates with jemalloc, and huge pages save it many page faults. Ringwood ignores this variable.
-    if std::env::var_os("MALLOC_CONF").is_none()
-        && Path::new("/sys/kernel/mm/transparent_hugepage/enabled").exists()
-    {
-        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
-    }
     command
 }
 
