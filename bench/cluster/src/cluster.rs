@@ -94,6 +94,8 @@ impl Cluster {
         let (at, clients, peers) = (self.nodes.len(), &self.addresses, &self.peers);
         let log = directory.join(format!("{:?}-{at}.log", self.program));
         let mut command = Command::new(binary);
+        // Cargo sets this variable for the compiler. It must not change a peer's allocator.
+        command.env_remove("MALLOC_CONF");
         match self.program {
             Program::Ringwood | Program::Single => {
                 let mut launch = Launch::serve(binary, directory)?;
