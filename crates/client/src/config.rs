@@ -19,7 +19,8 @@ pub enum Routing {
     AnyNode,
     /// Balances requests over the configured addresses, and never connects to another address.
     Configured,
-    /// Uses one configured address until it fails, and then the next one. The client sends
+    /// Uses one configured address until it fails, and then the next one. If a node reports no quorum,
+    /// no leader or a missed deadline, later requests use the next address of its region. The client sends
     /// nothing between requests, which suits short-lived programs.
     Failover,
 }

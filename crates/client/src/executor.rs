@@ -2,10 +2,11 @@
 //!
 //! `call` describes a request, `attempt` sends it once, `retry` decides what follows a failure, and
 //! `discovery` keeps the ring current. `upload` sends a large value, which it takes from a `source`.
-//! `liveness` detects a frozen node.
+//! `liveness` detects a frozen node, and `cut_off` leaves a node that cannot reach its peers.
 
 mod attempt;
 mod call;
+mod cut_off;
 mod discovery;
 mod liveness;
 mod retry;
@@ -99,6 +100,9 @@ impl Executor {
         let mut start_now = true;
         loop {
             if std::mem::take(&mut start_now) {
+                if running.is_empty() {
+                    self.leave_suspect(retry.deadline).await;
+                }
                 let (endpoint, now) = (self.pick(&call, &mut tried), Instant::now());
                 let until = retry.attempt_deadline(now);
                 let earlier = tried[..tried.len() - 1].to_vec();

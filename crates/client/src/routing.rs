@@ -18,6 +18,7 @@ mod ring;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use ringwood_api::error::Code;
 use ringwood_api::json::RingReply;
 
 use self::leadership::Leadership;
@@ -28,6 +29,7 @@ use crate::transport::{Address, Endpoint};
 
 /// The most endpoints that one choice compares or probes. It bounds the cost in a large cluster.
 const SAMPLE_LEN: usize = 8;
+const NO_SUSPECT: usize = usize::MAX;
 
 pub(crate) struct Router {
     policy: Routing,
@@ -35,6 +37,8 @@ pub(crate) struct Router {
     pub(crate) seeds: Vec<Arc<Endpoint>>,
     /// The index of the seed that [`Routing::Failover`] uses.
     current: AtomicUsize,
+    /// The index of a seed that may be cut off from its peers, or [`NO_SUSPECT`].
+    suspect: AtomicUsize,
     ring: RwLock<Option<Arc<RingCopy>>>,
 }
 
@@ -45,6 +49,7 @@ impl Router {
             policy: config.routing,
             seeds: addresses.into_iter().map(seed).collect(),
             current: AtomicUsize::new(0),
+            suspect: AtomicUsize::new(NO_SUSPECT),
             ring: RwLock::new(None),
         }
     }
@@ -116,6 +121,35 @@ impl Router {
     pub(crate) fn report_slow(&self, endpoint: &Arc<Endpoint>) {
         endpoint.suspend();
         self.leave(endpoint);
+    }
+
+    /// Records the error code of a request or of a batch item. A node that is cut off from its peers
+    /// passes every probe, so only these codes tell later requests to use another one.
+    pub(crate) fn report_rejection(&self, endpoint: &Arc<Endpoint>, code: Option<Code>) {
+        match code {
+            Some(Code::InsufficientReplicas | Code::DeadlineExceeded) => endpoint.avoid(),
+            // An ordinary election also causes these codes, so the other modes keep using the node.
+            Some(Code::NoLeader | Code::WriteUnconfirmed) => {}
+            _ => return,
+        }
+        let current = self.current.load(Relaxed);
+        let can_move = self.policy == Routing::Failover && self.seeds.len() > 1;
+        if can_move && Arc::ptr_eq(&self.seeds[current], endpoint) {
+            self.suspect.store(current, Relaxed);
+        }
+    }
+
+    /// Returns the index of the current seed if it may be cut off. Only one caller gets it.
+    pub(crate) fn take_suspect(&self) -> Option<usize> {
+        let current = self.current.load(Relaxed);
+        let take = |index| (index == current).then_some(NO_SUSPECT);
+        self.suspect.try_update(Relaxed, Relaxed, take).ok()
+    }
+
+    /// Makes [`Routing::Failover`] use the seed `to`, unless it has already left the seed `from`.
+    pub(crate) fn switch_seed(&self, from: usize, to: usize) {
+        let _ = self.current.compare_exchange(from, to, Relaxed, Relaxed);
+        self.suspect.store(NO_SUSPECT, Relaxed);
     }
 
     fn leave(&self, endpoint: &Arc<Endpoint>) {

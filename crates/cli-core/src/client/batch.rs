@@ -10,6 +10,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, KeyText};
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
+use ringwood_client::request::Response;
 use ringwood_client::unstable_admin::{BatchReport, ItemResult, Reply};
 use ringwood_client::{CausalContext, ErrorKind};
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,6 @@ use super::{Client, Result};
 
 /// Size of the JSON that encloses the items.
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
-
-const INCOMPLETE: &str = "JSON that lacks a result for each item";
 
 /// The fields that a put item may have.
 const PUT_FIELDS: [&str; 9] = [
@@ -97,8 +96,15 @@ impl Client {
             return report;
         }
         let response = self.calls().batch(items).undecoded().wait()?;
-        complete_report(response.json()?, items.len())
-            .ok_or_else(|| response.unexpected(INCOMPLETE))
+        self.read_report(&response, items.len())
+    }
+
+    /// Decodes the response to a batch of `count` items.
+    fn read_report(&self, response: &Response, count: usize) -> Result<BatchReport> {
+        let report = complete_report(response.json()?, count)
+            .ok_or_else(|| response.unexpected("JSON that lacks a result for each item"))?;
+        self.calls().report_failed_items(response, &report);
+        Ok(report)
     }
 
     /// Returns how many of the items with these encoded sizes the next [`Self::put_batch`] can take without
@@ -157,10 +163,8 @@ impl Client {
         if is_all_stored(response.body(), items.len()) {
             return Ok(PutReport::AllStored);
         }
-        let report = complete_report(response.json()?, items.len());
-        report
+        self.read_report(&response, items.len())
             .map(PutReport::Each)
-            .ok_or_else(|| response.unexpected(INCOMPLETE))
     }
 
     /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the

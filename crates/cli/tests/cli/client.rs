@@ -1,6 +1,7 @@
 //! The client behind proxies and foreign servers, its failover, and its consistency options.
 
 mod changes;
+mod cut_off;
 mod frozen;
 pub(crate) mod proxy;
 

@@ -105,10 +105,7 @@ impl Executor {
         if error.is_node_failure() && progress.has_slot {
             self.router.report_down(endpoint);
         }
-        // A node that is cut off from its peers passes every probe, but reports these errors.
-        if error.is(Code::InsufficientReplicas) || error.is(Code::DeadlineExceeded) {
-            endpoint.avoid();
-        }
+        self.router.report_rejection(endpoint, error.code());
         let outcome = match error.kind() {
             ErrorKind::Rejected => error.outcome(),
             ErrorKind::Unreachable | ErrorKind::Tls | ErrorKind::Redirected => Outcome::NotApplied,

@@ -60,6 +60,7 @@ impl Executor {
         let mut retry = Retry::new(&call, &self.config, Instant::now(), timeout);
         let (mut tried, mut transfers) = (Vec::new(), 0);
         loop {
+            self.leave_suspect(retry.deadline).await;
             let endpoint = self.pick(&call, &mut tried);
             let mut attempt = Attempt {
                 call: &call,

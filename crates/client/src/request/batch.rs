@@ -261,7 +261,13 @@ impl Batch {
         let decode = |reply: ItemReply| reply.decode(response.is_after_doubt);
         let results: Option<Vec<_>> = results.into_iter().map(decode).collect();
         let results = results.filter(|results| results.len() == count);
-        results.ok_or_else(|| response.unexpected("JSON that lacks a result for each item"))
+        let results =
+            results.ok_or_else(|| response.unexpected("JSON that lacks a result for each item"))?;
+        for error in results.iter().filter_map(|result| result.as_ref().err()) {
+            let router = &self.scope.executor.router;
+            router.report_rejection(&response.endpoint, error.code());
+        }
+        Ok(results)
     }
 }
 

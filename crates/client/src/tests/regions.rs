@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::mock::{Mock, Reply, Seen, until};
-use crate::{Client, ClientBuilder, Code, Outcome};
+use crate::{Client, ClientBuilder, Code, Outcome, Routing};
 
 /// One node in each of the regions `eu` and `us`, and a load balancer in `eu`. Every key has the
 /// name of the responding region as its value.
@@ -115,4 +115,30 @@ async fn retry_1_increment_with_an_unknown_outcome_is_not_repeated_in_another_re
     assert_eq!(error.outcome(), Outcome::Unknown);
     assert_eq!(regions.eu.writes().len(), 1);
     assert!(regions.us.writes().is_empty());
+}
+
+#[tokio::test]
+async fn failover_leaves_a_cut_off_node_only_for_one_of_its_region() {
+    let node = |region: &'static str, write: Reply| {
+        Mock::start(move |request| match &*request.method {
+            "GET" => Reply::json(&json!({ "region": region })),
+            _ => write.clone(),
+        })
+    };
+    let no_quorum = Reply::problem(Code::InsufficientReplicas, Outcome::Unknown);
+    let cut_off = node("eu", no_quorum).await;
+    let remote = node("us", Reply::stored()).await;
+    let silent = Mock::start(|_| Reply::Hang).await;
+    let local = node("eu", Reply::stored()).await;
+    let addresses = [&cut_off, &remote, &silent, &local].map(|one| &one.address);
+    for (count, is_stored) in [(2, false), (4, true)] {
+        let builder = Client::builder(&addresses[..count]).routing(Routing::Failover);
+        let builder = builder
+            .idempotency_keys(false)
+            .timeout(Duration::from_secs(60));
+        let app = builder.build().unwrap().namespace("app");
+        app.put("k", "v").await.unwrap_err();
+        assert_eq!(app.put("k", "v").await.is_ok(), is_stored);
+    }
+    assert_eq!((remote.writes().len(), local.writes().len()), (0, 1));
 }

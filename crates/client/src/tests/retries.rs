@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::mock::{Mock, Reply, closed_port};
+use crate::request::BatchItem;
 use crate::{Client, Code, ErrorKind, Namespace, Outcome, Routing};
 
 fn app(addresses: &[&str]) -> Namespace {
@@ -176,4 +177,34 @@ async fn writes_avoid_a_node_that_cannot_reach_its_peers() {
         failures += u64::from(client.namespace("app").put("k", "v").await.is_err());
     }
     assert!(failures <= 1 + started.elapsed().as_secs() / 10);
+}
+
+#[tokio::test]
+async fn failover_leaves_a_node_that_cannot_reach_its_peers() {
+    for code in [
+        Code::InsufficientReplicas,
+        Code::DeadlineExceeded,
+        Code::NoLeader,
+        Code::WriteUnconfirmed,
+    ] {
+        let item = json!({ "status": "failed", "code": code.as_str() });
+        for (is_batch, reply) in [
+            (false, Reply::problem(code, Outcome::Unknown)),
+            (true, Reply::json(&json!({ "results": [item] }))),
+        ] {
+            let cut_off = Mock::for_writes("eventual", vec![reply; 2]).await;
+            let healthy = Mock::for_writes("eventual", Vec::new()).await;
+            let app = app(&[&cut_off.address, &healthy.address]);
+            let error = match is_batch {
+                true => {
+                    let mut results = app.batch([BatchItem::put("k", "v")]).await.unwrap();
+                    results.remove(0).unwrap_err()
+                }
+                false => app.put("k", "v").await.unwrap_err(),
+            };
+            assert!(error.is(code), "{error}");
+            app.put("k", "v").await.unwrap();
+            assert_eq!((cut_off.writes().len(), healthy.writes().len()), (1, 1));
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringwood_api::error::Code;
 use ringwood_api::json::{
     CollectionBody, CollectionReply, CountBody, CounterReply, EntryReply, LeaseBody, LeaseReply,
     LockBody, LockReply, PageReply, RevertBody, RevertReply, SetBody, SetReply, TxnBody, TxnReply,
@@ -15,6 +16,7 @@ use serde_json::json;
 use super::{Call, Reply};
 use crate::namespace::Namespace;
 use crate::request::{Method, RawRequest};
+use crate::transport::Response;
 
 /// The data calls of a namespace. They use the consistency options of the handle.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +81,16 @@ calls! {
     /// Writes a collection, or a part of one.
     put_collection(key: &[u8], body: &CollectionBody) -> WriteReply
         = Put("collections/").query("key64", URL_SAFE_NO_PAD.encode(key)).json(body);
+}
+
+impl Data<'_> {
+    /// Lets the routing react to the failed items of a batch, as it does to failed requests.
+    pub fn report_failed_items(self, response: &Response, report: &BatchReport) {
+        let router = &self.0.scope.executor.router;
+        for code in report.results.iter().filter_map(|one| one.code.as_deref()) {
+            router.report_rejection(&response.endpoint, Code::from_name(code));
+        }
+    }
 }
 
 /// The parameters of a scan.
