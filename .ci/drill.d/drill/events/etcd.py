@@ -155,6 +155,7 @@ def rapid_faults(stage: Stage) -> None:
 
 class Migrant(Kubernetes):
     name = "migrant"
+    has_balancer = False
     # The address of etcd, until the move.
     source: str | None = None
 

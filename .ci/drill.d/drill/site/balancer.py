@@ -1,11 +1,11 @@
-"""A TCP load balancer for the Redis and gRPC clients, which know only one address.
+"""A TCP load balancer for Kubernetes, and for the Redis and gRPC clients, which know one address.
 
 It gives new connections to the ready nodes in turn, and does not end TLS. It probes `/readyz` every
 second. After two failed probes in a row, it closes the node's connections. As in Kubernetes, a
 process that has just started gets no connections until it has passed a probe.
 
-The clients of etcd fail over by themselves, so each node has a relay for them, without probes. The
-relay of a removed node leads to another one, like a host name that the operator has moved.
+Other clients of etcd fail over by themselves, so each node has a relay for them, without probes.
+The relay of a removed node leads to another one, like a host name that the operator has moved.
 """
 
 import itertools
@@ -37,7 +37,7 @@ class Balancer:
 
     def start(self) -> None:
         spawn(self._probe)
-        for port in HTTP_PORT, REDIS_PORT, *ETCD_RELAY_PORTS:
+        for port in HTTP_PORT, REDIS_PORT, ETCD_PORT, *ETCD_RELAY_PORTS:
             spawn(self._accept, socket.create_server((HOST, port)), port)
 
     def _probe(self) -> None:

@@ -12,7 +12,9 @@ from pathlib import Path
 from drill.apps.etcd.base import OUTAGES, EtcdApplication
 from drill.apps.etcd.control_plane import COMPACTION_INTERVAL, LEADERS, ControlPlane, Expired
 from drill.checks import NotYet, eventually, in_parallel, require, retry
+from drill.site import balancer
 from drill.site.cluster import Cluster
+from drill.site.node import ETCD_PORT
 from drill.site.process import Process
 from launcher import Json
 
@@ -41,6 +43,7 @@ class Kubernetes(EtcdApplication):
     name, title = "kubernetes", "Kubernetes"
     interval = 2.0
     has_cache = True
+    has_balancer = True
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         super().__init__(cluster, folder)
@@ -50,6 +53,11 @@ class Kubernetes(EtcdApplication):
         self._release = 0
         # The release that `verify` waits for.
         self._awaited: int | None = None
+
+    @property
+    def endpoints(self) -> list[str]:
+        """Without the load balancer, the API server takes up to 40 s to leave a frozen node."""
+        return [f"{balancer.HOST}:{ETCD_PORT}"] if self.has_balancer else super().endpoints
 
     def connect(self) -> None:
         command = self.api.api_server(self.endpoints, self.identity, self.has_cache)
@@ -156,10 +164,14 @@ class Kubernetes(EtcdApplication):
 
 
 class UncachedKubernetes(Kubernetes):
-    """Without the watch cache, every list and every watch reaches the store."""
+    """Without the watch cache, every list and every watch reaches the store.
+
+    This API server also has no load balancer, and connects to every node.
+    """
 
     name, title = "kubernetes-uncached", "Kubernetes, no watch cache"
     has_cache = False
+    has_balancer = False
 
 
 def deployment(image: str) -> Json:
