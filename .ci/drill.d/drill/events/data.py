@@ -16,6 +16,7 @@ from drill.apps.base import Application, RedisApplication
 from drill.apps.queues import Celery, Rq
 from drill.apps.storage import Bystander
 from drill.checks import eventually, in_parallel, require, retry
+from drill.events.growth import strong_namespaces
 from drill.site.cluster import Cluster
 from drill.stage import Stage
 from launcher import Json
@@ -114,9 +115,10 @@ def compact(stage: Stage) -> None:
         log.info("the compacted stores have %s bytes", sizes)
         eventually(max(sizes) < STORE_BYTES_MAX, f"the compacted stores have {sizes} bytes")
 
-    # The history of these applications alone exceeds the limit, so shorten its retention.
-    for app in stage.apps(*ON_ETCD):
-        stage.cluster.cli(f"namespace set {app.name} --history 20s --keep-versions 40s --yes")
+    # Five minutes of history alone exceed the limit, so shorten its retention.
+    for name in strong_namespaces(stage):
+        versions = "--keep-versions 40s" if name in ON_ETCD else ""
+        stage.cluster.cli(f"namespace set {name} --history 20s {versions} --yes")
     if "purge" in stage.cluster.cli("namespace --help"):
         stage.cluster.cli("namespace purge --all --yes")
     retry(check, stage.options.limit, pause=10)
