@@ -32,7 +32,7 @@ const LASTING = ["DISK_FULL", "LOCK_HELD"];
  * A node that is cut off from its peers passes every probe, but reports these errors. Requests then
  * prefer other nodes for some seconds.
  */
-const CUT_OFF = ["INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED"];
+const CUT_OFF = ["INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED", "NO_LEADER", "WRITE_UNCONFIRMED"];
 const AVOIDANCE_MS = 10_000;
 
 export interface Config {

@@ -255,17 +255,16 @@ test("sloppy and maxStaleMs reach the server", async (context) => {
 });
 
 test("writes avoid a node that cannot reach its peers", async (context) => {
-  const cutOff = await serve(context, [problem("INSUFFICIENT_REPLICAS", true, "unknown")], {
-    mode: "eventual",
-  });
-  const client = new Client([
-    cutOff.address,
-    (await serve(context, [OK], { mode: "eventual" })).address,
-  ]);
-  context.after(() => client.close());
-  const [kv, started] = [client.namespace("n"), performance.now()];
-  for (let count = 0; count < 20; count++) await kv.put("k", "v").catch(() => {});
-  assert.ok(cutOff.requests.length <= 1 + (performance.now() - started) / 10_000);
+  const codes = ["INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED", "NO_LEADER", "WRITE_UNCONFIRMED"];
+  for (const code of codes) {
+    const cutOff = await serve(context, [problem(code, true, "unknown")], { mode: "eventual" });
+    const healthy = await serve(context, [OK], { mode: "eventual" });
+    const client = new Client([cutOff.address, healthy.address]);
+    context.after(() => client.close());
+    const [kv, started] = [client.namespace("n"), performance.now()];
+    for (let count = 0; count < 20; count++) await kv.put("k", "v").catch(() => {});
+    assert.ok(cutOff.requests.length <= 1 + (performance.now() - started) / 10_000, code);
+  }
 });
 
 test("an eventual increment is repeated only on request", async (context) => {

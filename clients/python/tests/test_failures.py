@@ -318,8 +318,13 @@ def test_key_that_expires_after_the_year_9999_is_readable(connect: Connect, serv
     assert connect(server.address).namespace().get("k").expires_at.year == 9999
 
 
-def test_writes_avoid_a_node_that_cannot_reach_its_peers(connect: Connect, serve: Serve) -> None:
-    cut_off = serve(problem("INSUFFICIENT_REPLICAS", True, "unknown"), mode="eventual")
+@pytest.mark.parametrize(
+    "code", ["INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED", "NO_LEADER", "WRITE_UNCONFIRMED"]
+)
+def test_writes_avoid_a_node_that_cannot_reach_its_peers(
+    connect: Connect, serve: Serve, code: str
+) -> None:
+    cut_off = serve(problem(code, True, "unknown"), mode="eventual")
     healthy = serve(OK, mode="eventual")
     kv, started = connect([cut_off.address, healthy.address]).namespace("n"), time.monotonic()
     for _ in range(20):

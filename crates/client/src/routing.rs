@@ -29,6 +29,13 @@ use crate::transport::{Address, Endpoint};
 
 /// The most endpoints that one choice compares or probes. It bounds the cost in a large cluster.
 const SAMPLE_LEN: usize = 8;
+/// A node that is cut off from its peers passes every probe, but reports these errors.
+const CUT_OFF: [Code; 4] = [
+    Code::InsufficientReplicas,
+    Code::DeadlineExceeded,
+    Code::NoLeader,
+    Code::WriteUnconfirmed,
+];
 const NO_SUSPECT: usize = usize::MAX;
 
 pub(crate) struct Router {
@@ -123,15 +130,13 @@ impl Router {
         self.leave(endpoint);
     }
 
-    /// Records the error code of a request or of a batch item. A node that is cut off from its peers
-    /// passes every probe, so only these codes tell later requests to use another one.
+    /// Records the error code of a request or of a batch item, so that later requests avoid a node
+    /// that may be cut off.
     pub(crate) fn report_rejection(&self, endpoint: &Arc<Endpoint>, code: Option<Code>) {
-        match code {
-            Some(Code::InsufficientReplicas | Code::DeadlineExceeded) => endpoint.avoid(),
-            // An ordinary election also causes these codes, so the other modes keep using the node.
-            Some(Code::NoLeader | Code::WriteUnconfirmed) => {}
-            _ => return,
+        if !code.is_some_and(|code| CUT_OFF.contains(&code)) {
+            return;
         }
+        endpoint.avoid();
         let current = self.current.load(Relaxed);
         let can_move = self.policy == Routing::Failover && self.seeds.len() > 1;
         if can_move && Arc::ptr_eq(&self.seeds[current], endpoint) {

@@ -30,7 +30,7 @@ SAMPLE = 8
 LASTING = ("DISK_FULL", "LOCK_HELD")
 # A node that is cut off from its peers passes every probe, but reports these errors. Requests then
 # prefer other nodes for some seconds.
-CUT_OFF = ("INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED")
+CUT_OFF = ("INSUFFICIENT_REPLICAS", "DEADLINE_EXCEEDED", "NO_LEADER", "WRITE_UNCONFIRMED")
 AVOIDANCE = 10
 
 
