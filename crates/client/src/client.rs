@@ -104,7 +104,7 @@ impl Client {
         seeds.map(|seed| seed.address.url.as_str())
     }
 
-    /// Returns the configured address to which [`Routing::Failover`] sends the next request.
+    /// Returns the configured address that [`Routing::Failover`] currently uses.
     #[must_use]
     pub fn current_address(&self) -> &str {
         &self.scope.executor.router.current_seed().address.url

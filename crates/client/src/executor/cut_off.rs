@@ -1,8 +1,9 @@
 //! Moves [`Routing::Failover`](crate::Routing::Failover) away from a node that may be cut off from its peers.
 //!
-//! Such a node responds, but only with errors such as `INSUFFICIENT_REPLICAS`. The client must stay in
-//! the node's region, because a read in another region can miss acknowledged writes. This routing has no copy of the
-//! ring, so the client asks each address for its region before it moves.
+//! Such a node responds, but only with errors such as `INSUFFICIENT_REPLICAS`. Later requests must stay
+//! in the node's region, because a read in another region can miss acknowledged writes. This routing has
+//! no copy of the ring, so the client asks each address for its region before it moves. The retries of
+//! the failed request itself may use any configured address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use hyper::Uri;
 use ringwood_api::json::RingReply;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::Executor;
 use super::call::Call;
@@ -26,7 +27,8 @@ impl Executor {
     pub(super) async fn leave_suspect(self: &Arc<Self>, deadline: Instant) {
         if let Some(suspect) = self.router.take_suspect() {
             let now = Instant::now();
-            let until = now + LOOKUP_TIMEOUT.min((deadline - now) / 2);
+            let limit = LOOKUP_TIMEOUT.min(self.config.attempt_timeout);
+            let until = now + limit.min((deadline - now) / 2);
             if let Some(next) = Box::pin(self.next_in_region(suspect, until)).await {
                 self.router.switch_seed(suspect, next);
             }
@@ -54,7 +56,10 @@ impl Executor {
             Call::read(RING_PATH.to_owned()),
             Uri::from_static(RING_PATH),
         );
-        let received = self.attempt(endpoint, Vec::new(), &call, &uri, until).await;
+        // An attempt that reaches its own deadline marks the node as down, and the client would then
+        // move to the next address of any region. Abandon the attempt before that deadline.
+        let attempt = self.attempt(endpoint, Vec::new(), &call, &uri, until + LOOKUP_TIMEOUT);
+        let received = timeout_at(until, attempt).await.ok()?;
         let ring: RingReply = received.ok()?.response.json().ok()?;
         Some(ring.region)
     }

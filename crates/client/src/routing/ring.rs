@@ -144,8 +144,10 @@ impl RingCopy {
         let usable = |&index: &usize| self.node(index).filter(|one| is_usable(&&one.endpoint));
         let best = match layout.shards.is_some() && !target.any_replica {
             // If no voter has reported that it leads, the first one is the most likely leader.
-            true => (replicas.iter().filter_map(usable))
-                .min_by_key(|node| !node.leadership.leads(namespace, slice)),
+            true => (replicas.iter().filter_map(usable)).min_by_key(|node| {
+                let leads = node.leadership.leads(namespace, slice);
+                (node.endpoint.is_avoided(), !leads)
+            }),
             false => (shuffled(replicas).filter_map(usable))
                 .filter(|node| node.is_remote == is_remote)
                 .min_by_key(|node| {

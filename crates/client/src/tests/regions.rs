@@ -142,3 +142,26 @@ async fn failover_leaves_a_cut_off_node_only_for_one_of_its_region() {
     }
     assert_eq!((remote.writes().len(), local.writes().len()), (0, 1));
 }
+
+#[tokio::test]
+async fn failover_stays_on_a_live_node_that_is_slow_to_report_its_region() {
+    let slow = Mock::start(|request| match (&*request.method, &*request.path) {
+        (_, "/v1/cluster/ring") => Reply::Hang,
+        ("GET", _) => Reply::value("alive"),
+        _ => Reply::problem(Code::DeadlineExceeded, Outcome::Unknown),
+    });
+    let remote = Mock::start(|request| match &*request.method {
+        "GET" => Reply::json(&json!({ "region": "us" })),
+        _ => Reply::stored(),
+    });
+    let (slow, remote) = (slow.await, remote.await);
+    let builder = Client::builder([&slow.address, &remote.address]).routing(Routing::Failover);
+    let builder = builder
+        .idempotency_keys(false)
+        .timeout(Duration::from_secs(60));
+    let app = builder.build().unwrap().namespace("app");
+    for _ in 0..2 {
+        app.put("k", "v").await.unwrap_err();
+    }
+    assert_eq!((slow.writes().len(), remote.writes().len()), (2, 0));
+}

@@ -81,6 +81,25 @@ async fn requests_move_to_the_voter_that_reports_to_lead() {
 }
 
 #[tokio::test]
+async fn requests_avoid_a_preferred_leader_that_reports_no_leader() {
+    let voter = |identity: &'static str, write: Reply| {
+        Mock::start(move |request| match &*request.method {
+            "GET" => Reply::value(identity).with("ringwood-node", identity),
+            _ => write.clone(),
+        })
+    };
+    let other = voter("c/0", Reply::stored()).await;
+    let cut_off = voter("c/1", Reply::problem(Code::NoLeader, Outcome::NotApplied)).await;
+    let addresses = [&*other.address, &*cut_off.address];
+    let client = connect(&balancer(&addresses, Arc::new(1.into())).await).await;
+    until(async || client.direct_addresses().len() == 2).await;
+    let app = client.namespace("app");
+    app.put("k", "v").await.unwrap();
+    assert_eq!(cut_off.writes().len(), 1);
+    assert_eq!(app.get("k").await.unwrap().unwrap().value, "c/0");
+}
+
+#[tokio::test]
 async fn endpoint_1_foreign_and_dead_addresses_get_no_token_and_delay_nothing() {
     let (other_cluster, hung) = (node("d/0").await, Mock::start(|_| Reply::Hang).await);
     let other_program = Mock::start(|_| Reply::value("welcome")).await;
