@@ -1,4 +1,7 @@
 // Sends single requests with undici. Its handler interface reveals whether a request was sent.
+//
+// All connections use HTTP/1.1, although undici and the server would agree on HTTP/2 over TLS. The
+// limits of the pools assume one request per connection, and a ping must not share one with data.
 
 import type { Readable } from "node:stream";
 import { createSecureContext } from "node:tls";
@@ -30,6 +33,7 @@ export class Transport {
     // The monitor enforces the deadlines.
     const options = {
       connect: connector(tls),
+      allowH2: false,
       headersTimeout: 0,
       bodyTimeout: 0,
       maxHeaderSize: HEADER_MAX,
@@ -83,7 +87,8 @@ function connector({ ca, cert, key = cert }: Tls): NonNullable<Agent.Options["co
     } catch {
       // A renewal replaces one file before the other. The previous pair stays in use meanwhile.
     }
-    buildConnector({ secureContext, timeout })(target, callback);
+    // The agent's `allowH2` does not reach a custom connector.
+    buildConnector({ secureContext, timeout, allowH2: false })(target, callback);
   };
 }
 
