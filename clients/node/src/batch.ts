@@ -64,12 +64,7 @@ class MixedBatch {
   }
 
   async #incrementAll(steps: Step[]): Promise<void> {
-    const byKey = new Map<unknown, Step[]>();
-    for (const step of steps) {
-      const { key64 } = step.op.toJSON();
-      if (!byKey.get(key64)?.push(step)) byKey.set(key64, [step]);
-    }
-    const queue = byKey.values();
+    const queue = Map.groupBy(steps, ({ op }) => op.toJSON().key64).values();
     const work = async () => {
       for (const ofKey of queue) for (const step of ofKey) await this.#send([step]);
     };

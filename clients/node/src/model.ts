@@ -386,7 +386,8 @@ export function base64(data: Data): string {
 }
 
 // Counters are 64-bit JSON numbers, which `JSON` would round, so the client holds them as strings.
-// The patterns cannot match inside a JSON string, whose quotes are escaped.
+// The patterns cannot match inside a JSON string, whose quotes are escaped. A reviver could
+// read the digits too, but it makes parsing a page of a scan several times slower.
 export function stringify(body: object): string {
   return JSON.stringify(body).replace(/"by":"(-?\d+)"/g, '"by":$1');
 }
