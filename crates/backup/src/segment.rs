@@ -337,7 +337,8 @@ impl SegmentReader {
         let name = &segment.name;
         let mut keys = segment.download(store, sections).await?;
         let keys_len = usize::try_from(segment.keys_len).unwrap_or(keys.len());
-        let values = Some(keys.split_off(keys_len)).filter(|_| sections == Sections::All);
+        let values = keys.split_off(keys_len);
+        let values = (sections == Sections::All).then_some(values);
         let cipher = Cipher::of_object(store, name)?;
         let open = |section: &str, stored: Bytes| {
             let frame = cipher.open(name, section, stored)?;

@@ -51,15 +51,11 @@ unsafe impl GlobalAlloc for Allocator {
 ///
 /// Call it before the node starts its threads. `MIMALLOC_*` variables override it.
 pub fn configure(memory_budget: usize) {
-    // The bindings do not name these options of mimalloc 3.
-    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-    const GENERIC_COLLECT: libmimalloc_sys::mi_option_t = 34;
-    const PAGE_FULL_RETAIN: libmimalloc_sys::mi_option_t = 36;
     if memory_budget < 128 << 20 {
         for (option, value) in [
-            (PURGE_DELAY, 0),
-            (GENERIC_COLLECT, 100),
-            (PAGE_FULL_RETAIN, 0),
+            (libmimalloc_sys::mi_option_purge_delay, 0),
+            (libmimalloc_sys::mi_option_generic_collect, 100),
+            (libmimalloc_sys::mi_option_page_full_retain, 0),
         ] {
             // SAFETY: the call takes no pointers, and no other thread is allocating yet.
             unsafe { libmimalloc_sys::mi_option_set_default(option, value) };

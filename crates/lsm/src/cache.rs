@@ -293,7 +293,7 @@ impl<V: Send + Sync> BlockCache<V> {
 
     fn try_take(&self, bytes: usize) -> bool {
         self.used
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |used| {
                 (used + bytes <= self.capacity()).then_some(used + bytes)
             })
             .is_ok()

@@ -144,8 +144,8 @@ impl Identity {
     pub(crate) fn generate(config: &NodeConfig) -> Self {
         let random: &dyn Random = &*config.engine.random;
         let mut secret = [0; 32];
-        for part in secret.chunks_exact_mut(8) {
-            part.copy_from_slice(&random.next_u64().to_le_bytes());
+        for part in secret.as_chunks_mut().0 {
+            *part = random.next_u64().to_le_bytes();
         }
         let own = Self {
             node: NodeId::new(random.next_u64()),

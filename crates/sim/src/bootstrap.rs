@@ -349,10 +349,9 @@ impl BootstrapWorld {
     }
 
     fn sends_before_storing(&self) -> bool {
-        #[cfg(feature = "plant")]
-        if self.bug == Some(Bug::SentBeforeStored) {
-            return true;
+        cfg_select! {
+            feature = "plant" => self.bug == Some(Bug::SentBeforeStored),
+            _ => false,
         }
-        false
     }
 }

@@ -108,7 +108,7 @@ impl HybridClock {
         let last_of = |last: u64| Hlc(last).later(1).max(floor).later(count - 1);
         let last = self
             .last
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| {
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |last| {
                 Some(last_of(last).0)
             })
             .expect("the step always gives a value");

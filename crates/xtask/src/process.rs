@@ -37,7 +37,7 @@ pub(crate) fn bytes_below(directory: &Path) -> u64 {
     let entries = walkdir::WalkDir::new(directory).into_iter().flatten();
     entries
         .filter_map(|entry| entry.metadata().ok())
-        .filter(fs::Metadata::is_file)
+        .filter(walkdir::Metadata::is_file)
         .map(|metadata| metadata.len())
         .sum()
 }

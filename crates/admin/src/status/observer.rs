@@ -38,7 +38,7 @@ where
     let mut known = [Some(Facts::default()), Some(Facts::default()), None, None];
     let (mut latest, mut stalls, mut since_stall) = (None, 0, u32::MAX);
     let (hasher, mut copied) = (RandomState::new(), None);
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let is_waiting = backend.state().0 == NodeState::Waiting;
         let current = timeout(SOURCE_TIMEOUT, fingerprint(backend, hasher.clone())).await;
         let (current, mut has_changed) = (Some((current.ok(), is_waiting)), false);

@@ -101,7 +101,7 @@ pub fn text(text: impl Display) -> io::Result<()> {
 fn table(rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table
-        .load_preset(presets::NOTHING)
+        .load_style(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
     for row in rows {
         table.add_row(row.iter().map(|cell| single_line(cell)));

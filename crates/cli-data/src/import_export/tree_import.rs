@@ -16,6 +16,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
 use clap::Args;
+use digest_io::IoWrapper;
 use ringwood_cli_core::client::{Client, ClientError};
 use ringwood_cli_core::outcome::{Outcome, unreadable};
 use ringwood_cli_core::retry::{Retry, RetryArgs};
@@ -295,7 +296,7 @@ fn store(
         let put = put.size(Some(stamp.len).filter(|&len| len > UNDECLARED_LEN_MAX));
         let put = (content_type.into_iter()).fold(put, |put, text| put.content_type(text));
         put.wait()?;
-        Ok(format!("{:x}", hash.finalize()))
+        Ok(base16ct::lower::encode_string(&hash.finalize()))
     };
     match retry.run(put) {
         Ok(hash) => FileResult::Stored { key, stamp, hash },
@@ -336,11 +337,11 @@ fn compare_file(path: &Path, stored: Option<Sha256>) -> FileResult {
         let why = "is not stored".into();
         return FileResult::Skipped { name, why };
     };
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     if let Err(error) = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hash)) {
         return cannot_read(name, &error);
     }
-    if hash.finalize() == stored.finalize() {
+    if hash.0.finalize() == stored.finalize() {
         return FileResult::Same;
     }
     let why = "the stored value differs from the file".into();

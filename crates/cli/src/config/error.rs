@@ -44,10 +44,10 @@ pub(crate) enum ConfigError {
 
 /// Converts the first error that figment found.
 pub(super) fn explain(error: &figment::Error) -> ConfigError {
-    let origin = error.metadata.as_ref();
-    let origin = origin
-        .map_or("the configuration", |from| &from.name)
-        .to_owned();
+    let origin = match error.origins() {
+        [only] => only.metadata.name.to_string(),
+        _ => "the configuration".to_owned(),
+    };
     let path = error.path.join(".");
     let why = match &error.kind {
         Kind::UnknownField(name, _) => {

@@ -134,8 +134,8 @@ fn decode(text: &str) -> Option<EncryptionKey> {
 
 fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok();
-    text.as_bytes().chunks_exact(2).map(byte).collect()
+    let byte = |&[high, low]: &[u8; 2]| u8::try_from(digit(high)? * 16 + digit(low)?).ok();
+    text.as_bytes().as_chunks().0.iter().map(byte).collect()
 }
 
 #[cfg(test)]

@@ -237,7 +237,7 @@ impl Footer {
 
     pub(super) fn encode(&self, number: FileNumber) -> [u8; FOOTER_LEN] {
         let mut footer = [0; FOOTER_LEN];
-        for (handle, field) in self.handles().iter().zip(footer.chunks_exact_mut(12)) {
+        for (handle, field) in self.handles().iter().zip(footer.as_chunks_mut::<12>().0) {
             field[..8].copy_from_slice(&handle.offset.to_le_bytes());
             field[8..].copy_from_slice(&handle.len.to_le_bytes());
         }

@@ -252,9 +252,9 @@ impl<'a> SegmentReader<'a> {
         let mut at = offset.next_multiple_of(FRAME_ALIGNMENT as u64);
         while at + FRAME_HEADER_LEN as u64 <= self.limit {
             self.load(at, FRAME_HEADER_LEN as u64)?;
-            let words = self.loaded(at).chunks_exact(FRAME_ALIGNMENT);
+            let words = self.loaded(at).as_chunks::<FRAME_ALIGNMENT>().0.iter();
             let skip = words.len() - NUMBER_AT;
-            match words.skip(NUMBER_AT).position(|word| word == number) {
+            match words.skip(NUMBER_AT).position(|word| *word == number) {
                 None => at += (skip * FRAME_ALIGNMENT) as u64,
                 Some(skip) => {
                     at += (skip * FRAME_ALIGNMENT) as u64;

@@ -58,7 +58,7 @@ impl TokenBucket {
             (spent.saturating_add(price) <= now)
                 .then(|| spent.saturating_add(price.saturating_mul(cost)))
         };
-        match self.spent.fetch_update(Relaxed, Relaxed, spend) {
+        match self.spent.try_update(Relaxed, Relaxed, spend) {
             Ok(_) => Ok(()),
             Err(spent) => Err(Duration::from_nanos(spent.saturating_add(price) - now)),
         }

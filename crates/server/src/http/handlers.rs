@@ -75,7 +75,7 @@ const COUNT: usize = {
     count
 };
 
-const TABLE: ([Action; COUNT], [Handler; COUNT]) = {
+static TABLE: ([Action; COUNT], [Handler; COUNT]) = {
     let (mut actions, mut handlers) = ([raw::ROWS[0].0; COUNT], [raw::ROWS[0].1; COUNT]);
     let (mut index, mut modules) = (0, MODULES);
     while let &[mut rows, ref later @ ..] = modules {

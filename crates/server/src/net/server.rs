@@ -5,7 +5,6 @@
 //! shutdown the server stops accepting, lets requests in flight finish within the grace period, and
 //! then closes the remaining connections.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -233,16 +232,16 @@ impl Server {
             join_all(loops).await.pop()
         };
         let accept_etcd = async {
-            Some(
-                self.accept(self.listeners.etcd.as_ref()?, Protocol::Http, permits)
-                    .await,
-            )
+            match &self.listeners.etcd {
+                Some(listener) => self.accept(listener, Protocol::Http, permits).await,
+                None => None::<!>,
+            }
         };
         Box::pin(async {
             tokio::select! {
-                never = self.accept(&self.listeners.http, Protocol::Http, permits) => match never {},
-                Some(never) = accept_resp => match never {},
-                Some(never) = accept_etcd => match never {},
+                never = self.accept(&self.listeners.http, Protocol::Http, permits) => never,
+                Some(never) = accept_resp => never,
+                Some(never) = accept_etcd => never,
                 () = when_woken(self.app.service.run_housekeeping()) => {}
                 () = when_woken(self.app.service.record_history(|| self.app.metrics.request_counts())) => {}
                 () = when_woken(self.app.admin.run_jobs()) => {}
@@ -255,7 +254,7 @@ impl Server {
         listener: &TcpListener,
         protocol: Protocol,
         permits: &Arc<Semaphore>,
-    ) -> Infallible {
+    ) -> ! {
         let is_etcd = self
             .listeners
             .etcd

@@ -191,7 +191,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
         }
     }
 
-    async fn serve_requests(&mut self) -> Result<std::convert::Infallible, End> {
+    async fn serve_requests(&mut self) -> Result<!, End> {
         let mut login_due = None;
         self.transport.input.tenant = self.connection.tenant();
         loop {

@@ -1,6 +1,5 @@
 //! Runs one request on the task of its connection, which saves a task and its wake-ups.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -42,7 +41,7 @@ impl<T: Send> InlineSlot<T> {
     }
 
     /// Runs the requests. Like a task, a request that panics has no response.
-    pub(super) fn drive(&self) -> impl Future<Output = Infallible> {
+    pub(super) fn drive(&self) -> impl Future<Output = !> {
         poll_fn(|context| {
             let mut state = self.lock();
             if let Some(mut request) = state.request.take() {

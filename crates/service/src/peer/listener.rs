@@ -8,7 +8,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::io;
 use std::net::SocketAddr;
@@ -175,7 +174,7 @@ impl PeerListener {
         &self,
         config: PeerConfig,
         handler: Arc<O>,
-    ) -> Infallible {
+    ) -> ! {
         let mut connections = JoinSet::new();
         let generations = Arc::new(Generations::default());
         let rejections = Arc::new(LogLimiter::new());
@@ -288,7 +287,7 @@ async fn serve_connection<O: RpcHandler>(
     let why = tokio::select! {
         biased;
         why = receive((&mut incoming, &arrivals), (node, &peer), (handler, generations), &inline, &responses) => why,
-        never = unconstrained(inline.drive()) => match never {},
+        never = unconstrained(inline.drive()) => never,
         why = unconstrained(send_responses(&mut write, &inline, pending)) => why,
         why = watch_idle(&received) => why,
     };

@@ -83,7 +83,9 @@ impl Charge {
     fn take(ring_len: &Arc<AtomicUsize>, len: usize, limit: usize) -> Option<Self> {
         let total = ring_len.fetch_add(len, Relaxed) + len;
         let ring_len = Arc::clone(ring_len);
-        Some(Self { ring_len, len }).filter(|_| total <= limit)
+        // Dropping a charge that exceeds the limit subtracts it again.
+        let charge = Self { ring_len, len };
+        (total <= limit).then_some(charge)
     }
 }
 

@@ -267,7 +267,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         let shown = item
             .trait_
             .as_ref()
-            .and_then(|(_, path, _)| path.segments.last());
+            .and_then(|(path, _)| path.segments.last());
         // Skip formatting code, whose output is reviewed by hand.
         if shown.is_some_and(|name| name.ident == "Debug" || name.ident == "Display") {
             return;
@@ -314,12 +314,11 @@ impl<'ast> Visit<'ast> for Finder<'_> {
 
     fn visit_expr_match(&mut self, of: &'ast syn::ExprMatch) {
         for (at, arm) in of.arms.iter().enumerate() {
-            match &arm.guard {
-                Some((_, guard)) if !has_let(guard) => {
-                    self.expression(guard.span(), &["true", "false"]);
-                }
+            match &arm.pat {
+                Pat::Guard(guarded) if has_let(&guarded.guard) => {}
+                Pat::Guard(guarded) => self.expression(guarded.guard.span(), &["true", "false"]),
                 // Disable this arm, so that a later catch-all arm matches.
-                None if of.arms[at + 1..].iter().any(takes_all) => {
+                _ if of.arms[at + 1..].iter().any(takes_all) => {
                     let end = arm.pat.span().byte_range().end;
                     let what = format!("no arm `{}`", shortened(self.text(arm.pat.span())));
                     let text = format!(" if !crate::mutant::is({})", self.next);
@@ -338,8 +337,14 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     fn visit_trait_item_const(&mut self, _: &'ast syn::TraitItemConst) {}
     fn visit_expr_const(&mut self, _: &'ast syn::ExprConst) {}
     fn visit_type(&mut self, _: &'ast Type) {}
-    fn visit_pat(&mut self, _: &'ast Pat) {}
     fn visit_attribute(&mut self, _: &'ast Attribute) {}
+
+    // Only the guard of a pattern is evaluated at run time.
+    fn visit_pat(&mut self, pattern: &'ast Pat) {
+        if let Pat::Guard(guarded) = pattern {
+            self.visit_expr(&guarded.guard);
+        }
+    }
 
     fn visit_expr_repeat(&mut self, repeat: &'ast syn::ExprRepeat) {
         self.visit_expr(&repeat.expr);
@@ -371,7 +376,7 @@ fn takes_all(arm: &syn::Arm) -> bool {
     // A capitalized name, such as `None`, is a constant or a variant.
     let is_small = |name: &syn::Ident| name.to_string().starts_with(char::is_lowercase);
     let is_name = |pattern: &Pat| matches!(pattern, Pat::Ident(name) if is_small(&name.ident));
-    arm.guard.is_none() && (matches!(arm.pat, Pat::Wild(_)) || is_name(&arm.pat))
+    matches!(arm.pat, Pat::Wild(_)) || is_name(&arm.pat)
 }
 
 /// Returns the replacements for an operator.

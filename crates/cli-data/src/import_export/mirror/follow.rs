@@ -170,7 +170,7 @@ impl Job<'_> {
                 ..EntryReply::of_key(&key)
             };
         }
-        let state = Some(entry).filter(|_| event.op == EventOp::Put);
+        let state = (event.op == EventOp::Put).then_some(entry);
         Ok((key, state.and_then(|entry| self.copied_part(entry))))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use digest_io::IoWrapper;
 use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, Policy};
 use ringwood_cli_core::client::{Client, Range, split_siblings};
@@ -116,22 +117,22 @@ impl Side {
     pub(super) fn fingerprints(&self, key: &[u8], entry: &EntryReply) -> Result<Vec<Fingerprint>> {
         let mut all = Vec::new();
         for value in split_siblings(entry.clone()) {
-            let mut digest = Sha256::new();
+            let mut digest = IoWrapper(Sha256::new());
             if let Some(kind) = value.collection {
                 self.read_collection(key, |part| {
                     if part.body.offset == 0 {
-                        digest = Sha256::new_with_prefix(kind.to_string());
+                        digest.0 = Sha256::new_with_prefix(kind.to_string());
                     }
                     let mut elements = part.body.elements.iter();
                     Ok(elements.try_for_each(|one| serde_json::to_writer(&mut digest, one))?)
                 })?;
             } else if value.size.is_none() {
-                digest.update(values::decode(&value).unwrap_or_default());
+                digest.0.update(values::decode(&value).unwrap_or_default());
             } else if let Some(stream) = self.download(key, &value)? {
                 self.copy(stream, &mut digest)?;
             }
             all.push(Fingerprint {
-                digest: digest.finalize().into(),
+                digest: digest.0.finalize().into(),
                 content_type: value.content_type,
                 expires_at: value.expires_at,
             });

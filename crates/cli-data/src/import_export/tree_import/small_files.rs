@@ -43,7 +43,7 @@ pub(super) fn store(client: &Client, files: &[Option<(&Path, &[u8])>]) -> Vec<Op
         {
             room -= item.len();
             items.push(item);
-            *hash = Some(format!("{:x}", Sha256::digest(&content)));
+            *hash = Some(base16ct::lower::encode_string(&Sha256::digest(&content)));
         }
     }
     match client.put_batch(&Vec::from_iter(items.iter().map(Vec::as_slice))) {

@@ -42,7 +42,7 @@ pub(super) async fn confirm(
 }
 
 /// Sets the closed store aside, and runs the same command again in this process. Returns only on failure.
-pub(super) fn restart(rebuild: &Rebuild) -> Result<std::convert::Infallible> {
+pub(super) fn restart(rebuild: &Rebuild) -> Result<!> {
     let kept = rebuild
         .set_aside()
         .context("cannot set the damaged store aside")?;

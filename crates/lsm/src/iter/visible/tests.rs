@@ -227,8 +227,12 @@ macro_rules! counted {
 
 impl<C: Cursor> Cursor for Counted<C> {
     counted!(
-        seek_to_first(), seek_to_last(), next(), prev(),
-        seek(target: InternalKey<'_>), seek_back(target: InternalKey<'_>),
+        seek_to_first(),
+        seek_to_last(),
+        next(),
+        prev(),
+        seek(target: InternalKey<'_>),
+        seek_back(target: InternalKey<'_>),
         skip_older(seq: SeqNo, target: InternalKey<'_>),
         skip_older_back(seq: SeqNo, target: InternalKey<'_>)
     );

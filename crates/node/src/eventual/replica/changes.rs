@@ -112,7 +112,7 @@ fn present_mark(
     let known = match (&part.since, single) {
         (ChangeMark::None | ChangeMark::Engine { .. }, Some(mark)) => return Ok(Ok(mark)),
         (ChangeMark::None, None) => None,
-        (ChangeMark::Clock { seen }, None) => Some(seen).filter(|_| !request.is_copy),
+        (ChangeMark::Clock { seen }, None) => (!request.is_copy).then_some(seen),
         (ChangeMark::Clock { .. }, Some(_)) | (ChangeMark::Engine { .. }, None) => {
             let reason = UnknownReason::ReplicasChanged;
             return Ok(Err(PartResponse::Unknown { reason }));

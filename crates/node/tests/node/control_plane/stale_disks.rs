@@ -121,8 +121,8 @@ fn stale_disk_is_detected_when_all_nodes_restart_together() {
     let image = world.machines[2].disk.image(5);
     let written = write_at_both(&world, 2, 0);
     put_back(&mut world, 2, image);
-    for at in 0..3 {
-        world.machines[at].up = None;
+    for machine in &mut world.machines[..3] {
+        machine.up = None;
     }
     for at in 0..3 {
         world.start(at, None);
@@ -154,8 +154,8 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
         [0, 1, 2].map(|at| topology.node(world.id(at)).unwrap().guest)
     };
     let before = guests(world);
-    for at in 0..3 {
-        let (node, cluster) = world.machines[at].up.take().unwrap();
+    for machine in &mut world.machines[..3] {
+        let (node, cluster) = machine.up.take().unwrap();
         drop(cluster);
         if in_order {
             node.close().unwrap();

@@ -204,7 +204,7 @@ pub(super) fn response_header(name: &str) -> Header {
         _ => unreachable!("the response header {name} has no description"),
     };
     HeaderBuilder::new()
-        .schema(ObjectBuilder::new().schema_type(kind))
+        .schema(Some(ObjectBuilder::new().schema_type(kind)))
         .description(Some(about))
         .build()
 }

@@ -49,11 +49,10 @@ fn to_utf8(body: &[u8]) -> Result<Cow<'_, [u8]>> {
         [0, b'{' | b'[' | b' ' | b'\t' | b'\r' | b'\n', ..] => (body, u16::from_be_bytes),
         _ => return Ok(Cow::Borrowed(body)),
     };
-    let pairs = bytes.chunks_exact(2);
-    let is_whole = pairs.remainder().is_empty();
-    let chars = char::decode_utf16(pairs.map(|pair| unit([pair[0], pair[1]])));
+    let (pairs, rest) = bytes.as_chunks();
+    let chars = char::decode_utf16(pairs.iter().copied().map(unit));
     match chars.collect::<std::result::Result<String, _>>() {
-        Ok(text) if is_whole => Ok(Cow::Owned(text.into_bytes())),
+        Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
         _ => Err(invalid(NOT_UNICODE)),
     }
 }

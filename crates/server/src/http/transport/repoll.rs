@@ -54,7 +54,7 @@ impl Wake for Relay {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let mark = |state| (state != IDLE).then_some(WOKEN);
-        if self.state.fetch_update(AcqRel, Acquire, mark).is_err() {
+        if self.state.try_update(AcqRel, Acquire, mark).is_err() {
             self.task.wake_by_ref();
         }
     }

@@ -4,7 +4,6 @@
 //! for its peers for a long time. `/livez` therefore succeeds, and every other request gets 503.
 //! The responses reveal only what the node waits for, so they need no token.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::os::fd::AsFd;
@@ -59,7 +58,7 @@ impl BoundListener {
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
             result = startup => Ok(result),
-            never = accept(listener, &self.config, reason) => match never {},
+            never = accept(listener, &self.config, reason) => never,
         }
     }
 
@@ -72,7 +71,7 @@ impl BoundListener {
     }
 }
 
-async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static str) -> Infallible {
+async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static str) -> ! {
     let mut connections = Connections::default();
     loop {
         while connections.0.try_join_next().is_some() {}

@@ -7,7 +7,6 @@
 mod line;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::pending;
 use std::mem;
 use std::sync::Arc;
@@ -171,7 +170,7 @@ impl<'a> Driver<'a> {
         loop {
             let run = tokio::select! {
                 run = self.prepare(&mut work) => run?,
-                never = self.renew(&mut claim) => match never {},
+                never = self.renew(&mut claim) => never,
             };
             if let Some(memory) = &mut memory {
                 let replies = run.outputs.iter().flat_map(|output| &output.replies);
@@ -294,9 +293,9 @@ impl<'a> Driver<'a> {
         self.context.principal().prefix_scope().is_none()
     }
 
-    async fn renew(&self, claim: &mut Option<Place<'_>>) -> Infallible {
+    async fn renew(&self, claim: &mut Option<Place<'_>>) -> ! {
         let Some(claim) = claim else {
-            return pending().await;
+            pending::<!>().await;
         };
         loop {
             sleep(RENEWAL_INTERVAL).await;

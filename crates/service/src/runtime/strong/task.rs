@@ -4,7 +4,6 @@
 //! The task collects the events that are ready, and runs one iteration of the lane (a *turn*). It
 //! then sends the resulting messages and replies, and starts the background jobs.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -117,7 +116,7 @@ impl Task {
         (self, end)
     }
 
-    async fn drive(&mut self, mut strong: Strong) -> Result<Infallible, End> {
+    async fn drive(&mut self, mut strong: Strong) -> Result<!, End> {
         let mut timer = MovableTimer::new(self.started);
         let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         strong.driver().set_waker(waker);

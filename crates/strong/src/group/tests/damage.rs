@@ -204,8 +204,8 @@ fn await_doubt(cluster: &mut Cluster) -> (usize, Vec<KeyRange>) {
     for _ in 0..90 {
         cluster.run_for(SECOND);
         report_damage(cluster);
-        for node in 0..cluster.nodes.len() {
-            let process = cluster.nodes[node].process.as_ref();
+        for (node, machine) in cluster.nodes.iter().enumerate() {
+            let process = machine.process.as_ref();
             if let Some(rows) = process.and_then(|one| one.group.doubtful_rows()) {
                 return (node, rows.to_vec());
             }

@@ -74,7 +74,7 @@ impl Discovery {
         let this = Arc::new(self);
         let found = tokio::select! {
             found = this.search(seeds, file) => found,
-            never = listener.serve_until_dropped(this.config.clone(), Arc::clone(&this)) => match never {},
+            never = listener.serve_until_dropped(this.config.clone(), Arc::clone(&this)) => never,
         };
         let is_refused = matches!(
             found,
