@@ -18,6 +18,12 @@ export PATH=$release_tools/bin:$PATH
 # Adds the tools of the compiler's LLVM version to the PATH. No other version reads its counts.
 use_llvm_tools() {
     local version prefix
+    # rustup's component `llvm-tools` always has the right version.
+    prefix=$(dirname "$(rustc --print target-libdir)")
+    if [[ -x $prefix/bin/llvm-profdata ]]; then
+        PATH=$prefix/bin:$PATH
+        return
+    fi
     version=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
     prefix=$release_tools/llvm-$version
     [[ -x $prefix/bin/llvm-profdata ]] || micromamba create --quiet --yes --prefix "$prefix" \

@@ -84,8 +84,10 @@ fn parse(profile: &str) -> Result<Totals> {
             "fn" | "cfn" => {
                 let (number, name) = value.split_once(' ').unwrap_or((value, ""));
                 if !name.is_empty() {
-                    // Strip the recursion depth (`'2`) and the symbol version (from `@`).
+                    // Strip the recursion depth (`'2`), the symbol version (from `@`) and the
+                    // generic arguments.
                     let name = name.split(['\'', '@']).next().unwrap_or(name);
+                    let name = name.split("::<").next().unwrap_or(name);
                     names.insert(number, name);
                 }
                 if key == "cfn" {
@@ -133,7 +135,7 @@ calls=7 0
 cfn=(5) free
 calls=9 0
 16 1
-cfn=(6) tokio::runtime::task::raw::poll
+cfn=(6) tokio::runtime::task::raw::poll::<app::serve::{closure#0}, Handle>
 calls=4 0
 16 1
 totals: 133
