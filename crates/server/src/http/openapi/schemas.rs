@@ -136,6 +136,7 @@ fn remove_defaults(object: &mut Object) {
             RefOr::T(Schema::Object(schema)) => schema.default = None,
             RefOr::T(Schema::Array(schema)) => schema.default = None,
             RefOr::T(Schema::OneOf(schema)) => schema.default = None,
+            RefOr::Ref(reference) => reference.default = None,
             _ => {}
         }
     }
