@@ -5,14 +5,10 @@ const client = new Client(process.argv[2]);
 const election = await client.ensureNamespace("election", { mode: "strong" });
 
 async function campaign(name) {
-  const lock = await election.lock("leader", { value: name, ttlSeconds: 30 });
-  try {
-    // A real leader works until `lock.signal` aborts. The condition rejects a deposed leader.
-    const result = await election.txn({ when: [lock.condition], then: [Op.put("report", name)] });
-    console.log(name, result.succeeded ? "led" : "was deposed");
-  } finally {
-    await lock.release();
-  }
+  await using lock = await election.lock("leader", { value: name, ttlSeconds: 30 });
+  // A real leader works until `lock.signal` aborts. The condition rejects a deposed leader.
+  const result = await election.txn({ when: [lock.condition], then: [Op.put("report", name)] });
+  console.log(name, result.succeeded ? "led" : "was deposed");
 }
 
 await Promise.all(["a", "b", "c"].map(campaign));

@@ -1,6 +1,6 @@
 // The change feed, against the node that `.ci/clients` starts.
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -64,10 +64,9 @@ test("a feed has siblings, counters and elements", async () => {
   await assert.rejects(off.changes(), { code: "CHANGES_NOT_KEPT" });
 });
 
-test("a follower repeats only its unfinished page, and ends with its signal", async (context) => {
-  const folder = mkdtempSync(join(tmpdir(), "ringwood-"));
-  context.after(() => rmSync(folder, { recursive: true }));
-  const [kv, cursorFile] = [await create(), join(folder, "cursor")];
+test("a follower repeats only its unfinished page, and ends with its signal", async () => {
+  using folder = mkdtempDisposableSync(join(tmpdir(), "ringwood-"));
+  const [kv, cursorFile] = [await create(), join(folder.path, "cursor")];
   async function nextKeys(feed) {
     for await (const { events } of feed) if (events.length) return events.map(({ key }) => key);
   }

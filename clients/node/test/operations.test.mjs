@@ -1,6 +1,7 @@
 // The operations, against the node with TLS and a token that `.ci/clients` starts.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { createReadStream, readFileSync } from "node:fs";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
@@ -21,7 +22,6 @@ let namespaces = 0;
 const create = (policy = { mode: "strong" }) =>
   client.ensureNamespace(`node-${namespaces++}`, policy);
 const fails = (code, promise) => assert.rejects(promise, { code, outcome: "not_applied" });
-const all = (items) => Readable.from(items).toArray();
 const column = (rows, field) => rows.map((row) => row[field]);
 const createKept = () => create({ mode: "strong", keep_versions_seconds: 3600 });
 const momentBetweenWrites = () => sleep(20).then(() => sleep(20, new Date()));
@@ -32,14 +32,14 @@ test("any key and value survive a round trip", async () => {
   for (const key of keys) {
     await kv.put(key, key);
     assert.deepEqual((await kv.get(key)).value, Buffer.from(key));
-    assert.deepEqual((await all(kv.scan({ prefix: key })))[0].value, Buffer.from(key));
+    assert.deepEqual((await Array.fromAsync(kv.scan({ prefix: key })))[0].value, Buffer.from(key));
   }
-  const entries = await all(kv.scan({ pageSize: 2 }));
+  const entries = await Array.fromAsync(kv.scan({ pageSize: 2 }));
   assert.deepEqual(
     entries.map((entry) => entry.keyBytes),
     keys.map((key) => Buffer.from(key)),
   );
-  assert.equal((await all(kv.scan({ reverse: true, end: "b" })))[0].key, "a/../b");
+  assert.equal((await Array.fromAsync(kv.scan({ reverse: true, end: "b" })))[0].key, "a/../b");
   const { revision } = await kv.put("empty", "", { ttlSeconds: 600, contentType: "text/plain" });
   const entry = await kv.get("empty");
   assert.deepEqual([entry.text, entry.contentType, entry.revision], ["", "text/plain", revision]);
@@ -85,6 +85,20 @@ test("a certificate identifies the client, and is renewed", async () => {
   await fails("TLS_FAILED", new Client(url, identity).namespace().put("certified", "v"));
   for (const wrong of [files, { key: read(files.key) }])
     assert.throws(() => new Client(url, wrong), /contents of PEM files/);
+});
+
+test("connections use HTTP/1.1, with and without a client certificate", async (context) => {
+  const protocols = new Set();
+  const onConnected = ({ socket }) => protocols.add(socket.alpnProtocol);
+  subscribe("undici:client:connected", onConnected);
+  context.after(() => unsubscribe("undici:client:connected", onConnected));
+  const read = (file) => readFileSync(TEST_CA.replace(/ca\.crt$/, file));
+  for (const identity of [{ token }, { cert: read("app/tls.crt"), key: read("app/tls.key") }]) {
+    protocols.clear();
+    await using fresh = new Client(url, { ca, ...identity });
+    await fresh.namespace().get("certified");
+    assert.deepEqual([...protocols], ["http/1.1"]);
+  }
 });
 
 test("conditions guard writes", async () => {
@@ -158,17 +172,17 @@ test("a failed upload keeps the old value", async () => {
   await assert.rejects(kv.putStream("k", "photo.jpg"), TypeError);
   const download = await kv.getStream("k");
   assert.equal(download.size, LARGE.length);
-  await fails("VALUE_OMITTED", async () => (await all(kv.scan()))[0].value);
+  await fails("VALUE_OMITTED", async () => (await Array.fromAsync(kv.scan()))[0].value);
   assert.ok(LARGE.equals(await buffer(download)));
   await kv.putStream("k", []);
-  assert.deepEqual(await all(await kv.getStream("k")), []);
+  assert.deepEqual(await Array.fromAsync(await kv.getStream("k")), []);
 });
 
 test("a watch continues a scan, and ends when closed", async () => {
   const kv = await create();
   await kv.put("old", "v");
   const scan = kv.scan({ keysOnly: true });
-  assert.equal((await all(scan))[0].hasValue, false);
+  assert.equal((await Array.fromAsync(scan))[0].hasValue, false);
   await kv.txn({ then: [Op.put("new", "v"), Op.delete("old")] });
   const first = await kv.watch({ cursor: scan.watchCursor });
   for await (const event of first) if (event.entry) break;
@@ -317,7 +331,7 @@ test("console.log and JSON.stringify show the value of an entry", async () => {
   assert.match(inspect(binary), /value: <Buffer ff>/);
   const { key64, value, encoding } = json(binary);
   assert.deepEqual([key64, value, encoding], ["_w", "/w==", "base64"]);
-  const [listed] = await all(kv.scan({ keysOnly: true }));
+  const [listed] = await Array.fromAsync(kv.scan({ keysOnly: true }));
   assert.doesNotMatch(inspect(listed) + JSON.stringify(listed), /value|text/);
 });
 
@@ -332,7 +346,7 @@ test("namespaces are listed and dropped", async () => {
 
 test("the package loads where require() cannot load ES modules, as in Jest", () => {
   const script = `import("ringwood").then(({ Client }) => console.log(Client === require("ringwood").Client))`;
-  const output = execFileSync(process.execPath, ["--no-experimental-require-module", "-e", script]);
+  const output = execFileSync(process.execPath, ["--no-require-module", "-e", script]);
   assert.match(String(output), /true/);
 });
 
@@ -349,9 +363,11 @@ test("a scan has a limit, and keys are counted", async () => {
   await kv.batch(Array.from({ length: 120 }, (_, index) => Op.put(`k${100 + index}`, "v")));
   const ranges = [{}, { prefix: "k11" }, { start: "k105", end: "k108" }];
   assert.deepEqual(await Promise.all(ranges.map((range) => kv.count(range))), [120, 10, 3]);
-  const scans = await Promise.all([0, 1, 101, 1e9].map((limit) => all(kv.scan({ limit }))));
+  const scans = await Promise.all(
+    [0, 1, 101, 1e9].map((limit) => Array.fromAsync(kv.scan({ limit }))),
+  );
   assert.deepEqual(column(scans, "length"), [0, 1, 101, 120]);
-  const last = await all(kv.scan({ reverse: true, limit: 3, pageSize: 2 }));
+  const last = await Array.fromAsync(kv.scan({ reverse: true, limit: 3, pageSize: 2 }));
   assert.deepEqual(column(last, "key"), ["k219", "k218", "k217"]);
   assert.throws(() => kv.scan({ limit: -1 }), RangeError);
 });
@@ -395,7 +411,7 @@ test("the past is read, and never looks like a missing key", async () => {
   for (const past of [{ at }, { revision }]) assert.equal((await kv.get("k", past)).text, "old");
   assert.equal(await kv.get("new", { at: at.toISOString() }), null);
   assert.equal(await kv.count({ prefix: "k", at }), 1);
-  const [small, large] = await all(kv.scan({ at, pageSize: 1 }));
+  const [small, large] = await Array.fromAsync(kv.scan({ at, pageSize: 1 }));
   assert.deepEqual([small.text, large.notKept], ["old", true]);
   const [deletion, newer, old] = await kv.versions("k");
   assert.deepEqual([deletion.deleted, newer.size, old.revision], [true, 5, revision]);
@@ -435,10 +451,15 @@ test("a revert skips a key that changed after its dry run", async () => {
   const done = await kv.revert({ prefix: "p/", to, plan });
   assert.deepEqual([done.to, done.changes], [to, changes.slice(0, 3)]);
   assert.deepEqual(done.skipped, [{ ...changes[3], action: "skip", reason: "changed" }]);
-  assert.deepEqual(column(await all(kv.scan()), "text"), ["good", "good", "later", "bad"]);
+  assert.deepEqual(column(await Array.fromAsync(kv.scan()), "text"), [
+    "good",
+    "good",
+    "later",
+    "bad",
+  ]);
   await assert.rejects(kv.revert({ prefix: undefined, to }), /allKeys/);
   await kv.revert({ allKeys: true, to });
-  assert.deepEqual(column(await all(kv.scan()), "text"), ["good", "good", "good"]);
+  assert.deepEqual(column(await Array.fromAsync(kv.scan()), "text"), ["good", "good", "good"]);
 });
 
 test("a watch starts at a revision, and catches up", async () => {
@@ -512,7 +533,7 @@ test("a page cursor continues a scan", async () => {
   const first = await kv.scanPage({ limit: 2 });
   const { entries, cursor } = await kv.scanPage({ limit: 2, cursor: first.cursor });
   assert.deepEqual(column([...first.entries, ...entries], "key"), [..."abcd"]);
-  assert.deepEqual(column(await all(kv.scan({ cursor })), "key"), ["e"]);
+  assert.deepEqual(column(await Array.fromAsync(kv.scan({ cursor })), "key"), ["e"]);
   assert.equal((await kv.scanPage()).cursor, undefined);
 });
 
