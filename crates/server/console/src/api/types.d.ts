@@ -49,11 +49,11 @@ export type BackupRow = {
 };
 export type BackupStatus = {
   jobs: JobReply[];
-  last_backup?: null | LastBackup;
-  missed_changes?: null | MissedChanges;
+  last_backup?: LastBackup | null;
+  missed_changes?: MissedChanges | null;
   overdue: boolean;
-  points?: null | PointStatus;
-  schedule?: null | ScheduleReply;
+  points?: PointStatus | null;
+  schedule?: ScheduleReply | null;
 };
 export type BatchBody = { items: Item[] };
 export type BatchReply = {
@@ -166,7 +166,7 @@ export type Element = {
   expires_at?: number | null;
   field?: string | null;
   score?: string | null;
-  stream?: null | StreamRecord;
+  stream?: StreamRecord | null;
   value: string;
 };
 export type Encoding = "base64" | "utf8";
@@ -175,14 +175,14 @@ export type EncryptionState = {
   key_file_usable: boolean;
   master_key: string;
   problem?: string | null;
-  rewrite?: null | RewriteState;
+  rewrite?: RewriteState | null;
 };
 export type EntryEncoding = "base64" | "utf8" | "none";
 export type EntryReply = {
   content_type?: string | null;
   context?: string | null;
   create_revision?: string | null;
-  encoding?: null | EntryEncoding;
+  encoding?: EntryEncoding | null;
   expires_at?: number | null;
   key?: string | null;
   key64?: string | null;
@@ -193,7 +193,7 @@ export type EntryReply = {
   revision?: string | null;
   size?: number | null;
   ttl?: number | null;
-  type?: null | CollectionType;
+  type?: CollectionType | null;
   value?: string | null;
   values?: EntryReply[] | null;
   version?: string | null;
@@ -256,7 +256,7 @@ export type FoundItem = {
   content_type?: string | null;
   context?: string | null;
   create_revision?: string | null;
-  encoding?: null | EntryEncoding;
+  encoding?: EntryEncoding | null;
   expires_at?: number | null;
   key?: string | null;
   key64?: string | null;
@@ -268,7 +268,7 @@ export type FoundItem = {
   size?: number | null;
   status: "found";
   ttl?: number | null;
-  type?: null | CollectionType;
+  type?: CollectionType | null;
   value?: string | null;
   values?: EntryReply[] | null;
   version?: string | null;
@@ -289,7 +289,7 @@ export type HistoryReply = {
   series: Record<string, (number | null)[]>;
   start: number;
 };
-export type Holder = (null | Held) & {
+export type Holder = (Held | null) & {
   joining: boolean;
   node: string;
   rebuilding: boolean;
@@ -318,12 +318,12 @@ export type IdentityKind = "anonymous" | "file" | "issued";
 export type Item = {
   content_type?: string | null;
   context?: string | null;
-  encoding?: null | Encoding;
+  encoding?: Encoding | null;
   expires_at?: number | null;
   key?: string | null;
   key64?: string | null;
   op: Operation;
-  ttl?: null | Ttl;
+  ttl?: Ttl | null;
   value?: string | null;
 };
 export type ItemReply = FoundItem | MissingItem | FailedItem | WriteReply;
@@ -387,12 +387,12 @@ export type MissingItem = { key?: string | null; key64?: string | null; status: 
 export type MoveRow = {
   from?: string | null;
   partition: number;
-  progress?: null | Progress;
+  progress?: Progress | null;
   stage: string;
   to?: string | null;
   wanted: string[];
 };
-export type MovesReply = { moves: MoveRow[]; progress?: null | Progress };
+export type MovesReply = { moves: MoveRow[]; progress?: Progress | null };
 export type NamespaceList = { cursor?: string | null; namespaces: NamespaceReply[] };
 export type NamespaceLoad = {
   errors_per_second: number;
@@ -415,9 +415,9 @@ export type NewTokenReply = TokenRow & {
 };
 export type NodeLoad = { latest: Record<string, number>; name: string };
 export type NodeReply = {
-  checkpoint?: null | CheckpointState;
+  checkpoint?: CheckpointState | null;
   data_dir: string;
-  encryption?: null | EncryptionState;
+  encryption?: EncryptionState | null;
   failure?: string | null;
   limits: LimitsReply;
   node: string;
@@ -456,7 +456,7 @@ export type NodeStats = {
   series: Record<string, (number | null)[]>;
   start: number;
 };
-export type NodeStatsReply = { node: string; outdated: boolean; stats?: null | NodeStats };
+export type NodeStatsReply = { node: string; outdated: boolean; stats?: NodeStats | null };
 export type NodesReply = { nodes: NodeRow[] };
 export type Operation = "get" | "put" | "delete";
 export type OutgrownNamespace = { bytes: number; name: string; shards_max?: number | null };
@@ -597,7 +597,7 @@ export type RevertChange = {
   action: RevertAction;
   key?: string | null;
   key64?: string | null;
-  reason?: null | SkipReason;
+  reason?: SkipReason | null;
 };
 export type RevertReply = {
   changes: RevertChange[];
@@ -653,9 +653,9 @@ export type SettingsReply = {
   suspicion_threshold: number;
   trash_period?: number;
 };
-export type ShardBounds = { end?: null | KeyText; start: KeyText };
+export type ShardBounds = { end?: KeyText | null; start: KeyText };
 export type ShardRow = {
-  bounds?: null | ShardBounds;
+  bounds?: ShardBounds | null;
   bytes: number;
   generation: number;
   home?: string | null;
@@ -771,11 +771,11 @@ export type VerifyReply = {
   problems: Damage[];
   status: string;
   table_entries: number;
-  torn_tail?: null | TornTail;
+  torn_tail?: TornTail | null;
 };
 export type VersionList = { cursor?: string | null; versions: VersionRow[] };
 export type VersionRow = {
-  cause?: null | DeleteCause;
+  cause?: DeleteCause | null;
   deleted: boolean;
   not_kept?: boolean | null;
   revision: string;
