@@ -10,7 +10,6 @@ from ringwood import Lock, Namespace, Op, RingwoodError
 from drill.apps.base import NodeProgram, SdkApplication
 from drill.checks import eventually, require
 from drill.options import REPOSITORY
-from drill.site import balancer
 from drill.site.node import HTTP_PORT
 
 
@@ -24,7 +23,8 @@ class Transfers(SdkApplication):
     ACCOUNTS = ("ada", "alan", "barbara", "edsger", "grace", "leslie")
 
     def connect(self) -> None:
-        address, protos = f"{balancer.HOST}:{HTTP_PORT}", REPOSITORY / "crates/proto/proto"
+        # grpc-js passes the host as the TLS server name, where Node.js refuses an IP address.
+        address, protos = f"localhost:{HTTP_PORT}", REPOSITORY / "crates/proto/proto"
         self._program = NodeProgram(self, "transfers.mjs", address, protos)
 
     def step(self) -> None:
