@@ -251,7 +251,11 @@ fn write_to_expired_key(source: &mut Connection, target: &mut Connection) -> Res
     arrives(target, "5")?;
     target.call(&["del", "limiter"])?;
     source.call(&["incr", "limiter"])?;
-    arrives(target, "6")
+    arrives(target, "6")?;
+    // The value is visible before the repair ends, and an interrupted repair restarts the comparison.
+    // A later write arrives only after the repair.
+    source.call(&["set", "limiter", "7"])?;
+    arrives(target, "7")
 }
 
 /// Waits until the append-only files are complete, and closes them.
