@@ -102,16 +102,11 @@ fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
     Ok(directory)
 }
 
-/// Builds the binary of a commit, and returns the path of a copy that no later build overwrites.
+/// Builds the release binary of a commit, and returns the path of a copy that no later build
+/// overwrites.
 pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf> {
-    // Every release has this profile, which is optimised and quick to build.
-    build_with_profile(root, commit, "oracle")
-}
-
-/// Like [`build`], with another cargo profile.
-pub(crate) fn build_with_profile(root: &Path, commit: &str, profile: &str) -> Result<PathBuf> {
-    build_once(root, commit, profile, "ringwood", |sources| {
-        binary::build(sources, profile)
+    build_once(root, commit, "release", "ringwood", |sources| {
+        binary::build(sources, "release")
     })
 }
 

@@ -81,9 +81,8 @@ const WORKLOADS: [Workload; 3] = [
 
 /// Prints a table of the counts, and fails if a request takes more instructions than it did.
 pub(super) fn run(root: &Path, arguments: &NodeArguments) -> Result<()> {
-    // In a shared target folder, this build overwrites the present binary. So it comes first.
     let built = (arguments.previous.is_none() && !arguments.no_compare)
-        .then(|| release::build_with_profile(root, &release::previous(root)?, "release"))
+        .then(|| release::build(root, &release::previous(root)?))
         .transpose()?;
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), "release")?;
     if let Some(built) = &built {
