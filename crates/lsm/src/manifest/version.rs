@@ -125,7 +125,9 @@ impl Version {
 
     /// The tables that may hold a change to `user`, newest first.
     pub(crate) fn tables_for<'a>(&'a self, user: &[u8]) -> impl Iterator<Item = &'a Arc<Table>> {
-        self.runs().filter_map(move |run| run.table_for(user))
+        // Most levels are empty, and searching one costs more than this check.
+        let runs = self.runs().filter(|run| !run.tables().is_empty());
+        runs.filter_map(move |run| run.table_for(user))
     }
 
     /// Estimates the number of tables that a lookup searches, from one key of the newest run.
