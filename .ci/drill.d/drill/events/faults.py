@@ -4,6 +4,7 @@ A fault of one node lasts until `status` has named it and every application has 
 """
 
 import math
+import re
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -81,9 +82,8 @@ def full_disk(stage: Stage) -> None:
 def damaged_disk(stage: Stage) -> None:
     node = undamaged_victim(stage)
     # The compaction writes all data into tables that are not in the block cache yet.
-    stage.cluster.cli("compact", node)
     # A third finding would leave the advice to replace the disk in `status`.
-    tables = sorted(node.data.glob("*.sst"), key=size_of)[-2:]
+    tables = compacted_tables(stage, node)[-2:]
     require(tables, f"{node.name} has no table to damage")
     for table in tables:
         flip_bits(table, range(1000, size_of(table) // 2, 8192))
@@ -100,10 +100,11 @@ def lost_and_damaged_disks(stage: Stage) -> None:
         archive = client.namespace("archive", consistency="all")
         for key, value in values.items():
             archive.put(key, value)
-        cluster.cli("compact", damaged)
+        # A Raft log can be larger than the archive, but it is compacted later, into a newer file.
+        archive_len = sum(map(len, values.values()))
+        table = min(one for one in compacted_tables(stage, damaged) if size_of(one) >= archive_len)
         lost.kill()
-        # The archive has most of the bytes, and its keys sort last.
-        table = max(damaged.data.glob("*.sst"), key=size_of)
+        # The archive has most of the table's bytes, and its keys sort last.
         flip_bits(table, [size_of(table) * tenths // 10 for tenths in range(5, 9)])
         cluster.rebuild(lost)
         await_healing(stage, damaged)
@@ -146,6 +147,24 @@ def undamaged_victim(stage: Stage) -> Node:
     node = next(one for one in [victim(stage), *stage.cluster.nodes] if not one.was_damaged)
     node.was_damaged = True
     return node
+
+
+def compacted_tables(stage: Stage, node: Node) -> list[Path]:
+    """Compacts a node, and returns the files of its tables from the smallest to the largest.
+
+    A replaced table stays on the disk until its last reader ends. Damage in such a file would never
+    be found, so this waits until the node has as many files as tables.
+    """
+    stage.cluster.cli("compact", node)
+
+    def list_files() -> list[Path]:
+        files = sorted(node.data.glob("*.sst"), key=size_of)
+        metrics = stage.cluster.request(node, "/metrics").data.decode()
+        tables = sum(map(int, re.findall(r"^ringwood_tables\{.*\} (\d+)", metrics, re.MULTILINE)))
+        eventually(len(files) == tables, f"{node.name} has {len(files)} files for {tables} tables")
+        return files
+
+    return retry(list_files, stage.options.limit)
 
 
 def await_healing(stage: Stage, node: Node) -> None:
