@@ -214,6 +214,13 @@ impl Keyspace {
         self.keyspace.view().is_flushed(seq)
     }
 
+    /// Returns how often this keyspace has been flushed since the store was opened. The number rises
+    /// at the moment when [`Keyspace::approximate_len`] begins to count the new table. No I/O is done.
+    #[must_use]
+    pub fn flushes(&self) -> u64 {
+        self.keyspace.view().flushes
+    }
+
     /// Returns whether the active memtable contains a range delete. The space of the deleted keys
     /// cannot be reclaimed before that memtable is flushed.
     #[must_use]

@@ -115,10 +115,11 @@ impl Store {
             usage.log.mark_obsolete();
         }
         let last_view = keyspace.view_owned();
-        keyspace.change_view(|_| View {
+        keyspace.change_view(|view| View {
             active: self.new_memtable(),
             sealed: Vec::new(),
             version: Arc::default(),
+            flushes: view.flushes,
         });
         drop(manifest);
         self.discard_direct_logs(&last_view);
@@ -182,6 +183,7 @@ impl Store {
             active: Arc::clone(&view.active),
             sealed: without(&view.sealed, memtables),
             version: Arc::clone(&version),
+            flushes: view.flushes + 1,
         });
         debug_assert!(
             last_seq.is_none_or(|upto| keyspace.view().is_flushed(upto)),
@@ -305,9 +307,8 @@ impl Store {
         debug_assert_recorded(&manifest, keyspace.id, &version);
         let publish = || {
             keyspace.change_view(|view| View {
-                active: Arc::clone(&view.active),
-                sealed: view.sealed.clone(),
                 version: Arc::clone(&version),
+                ..view.clone()
             });
         };
         // INVARIANT since-3. A position that counts the event must also see its effect.

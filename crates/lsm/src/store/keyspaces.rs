@@ -57,6 +57,7 @@ impl OpenKeyspace {
             active,
             sealed: Vec::new(),
             version,
+            flushes: 0,
         };
         let view = ArcSwap::from_pointee(view);
         Arc::new(Self {
@@ -110,6 +111,7 @@ impl OpenKeyspace {
             active: Arc::clone(active),
             sealed: view.memtables().cloned().collect(),
             version: Arc::clone(&view.version),
+            flushes: view.flushes,
         });
     }
 

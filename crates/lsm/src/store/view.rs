@@ -73,6 +73,8 @@ pub(crate) struct View {
     pub(crate) sealed: Vec<Arc<LoggedMemtable>>,
     /// The tables.
     pub(crate) version: Arc<Version>,
+    /// The number of flushes that have added to these tables since the keyspace was opened.
+    pub(crate) flushes: u64,
 }
 
 impl View {

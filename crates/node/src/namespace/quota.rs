@@ -122,7 +122,7 @@ pub(crate) struct SizeEstimate {
     written: AtomicU64,
     /// Monotonic time of the last compaction in seconds, or the earliest retry after a failure.
     compacted_at: AtomicU64,
-    /// The engine's flush count when `put` was last reset.
+    /// The flush count of the data keyspace when `put` was last reset.
     since: AtomicU64,
     live: live::Bound,
 }
@@ -216,18 +216,21 @@ impl SizeEstimate {
         self.written.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Records the size of this node's shards of a strong namespace, which the shards count exactly.
+    /// Records a size that includes all writes so far. The shards of a strong namespace count
+    /// theirs exactly.
     pub(crate) fn set_counted(&self, bytes: u64) {
-        self.measured.store(bytes, Relaxed);
+        // Reset first. Otherwise a concurrent check of the quota would count those writes twice.
         self.put.store(0, Relaxed);
+        self.measured.store(bytes, Relaxed);
     }
 
-    /// Records the measured size of the SSTables. `flushes` is the engine's flush count: if it has
-    /// changed, the measurement includes the earlier writes.
+    /// Records the measured size of the SSTables. `flushes` is the flush count of their keyspace: if
+    /// it has changed, the measurement includes the earlier writes.
     pub(crate) fn measure(&self, bytes: u64, flushes: u64) {
-        self.measured.store(bytes, Relaxed);
-        if self.since.swap(flushes, Relaxed) != flushes {
-            self.put.store(0, Relaxed);
+        if self.since.swap(flushes, Relaxed) == flushes {
+            self.measured.store(bytes, Relaxed);
+        } else {
+            self.set_counted(bytes);
         }
     }
 }

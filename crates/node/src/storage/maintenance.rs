@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::ReadOptions;
+use ringwood_lsm::{ReadOptions, SeqNo};
 use ringwood_types::{NamespaceId, Object};
 
 use super::partition_store::PartitionStore;
@@ -48,11 +48,19 @@ impl PartitionStore {
 
     /// Updates the size estimates of `namespaces` from the engine's SSTables.
     pub(crate) fn measure(&self, namespaces: &[Arc<Namespace>]) {
-        // ORDER: read the flush count first, so that the next call notices a concurrent flush.
-        let flushes = self.db.statistics().flushes;
         for namespace in namespaces {
+            let flushes = self.data.flushes();
+            let are_memtables_empty = self.data.is_flushed(SeqNo::MAX);
             match self.tables_len(namespace.id()) {
-                Ok(bytes) => namespace.bytes.measure(bytes, flushes),
+                // The size may or may not include a concurrent flush, so keep the last estimate.
+                Ok(_) if self.data.flushes() != flushes => {}
+                Ok(bytes) => {
+                    namespace.bytes.measure(bytes, flushes);
+                    // Empty memtables are never flushed, so a failed write would stay counted.
+                    if are_memtables_empty {
+                        namespace.bytes.set_counted(bytes);
+                    }
+                }
                 Err(error) => {
                     let name = namespace.name();
                     tracing::warn!(namespace = name, %error, "cannot estimate the size of the namespace");

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringwood_env::{Random, SeededRandom};
+use ringwood_lsm::{Durability, KeyspaceOptions};
 use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Payload, Policy, PolicyChange,
@@ -11,6 +12,7 @@ use ringwood_node::{
 
 use crate::builders::{get_request, put_payload, put_request};
 use crate::replicated::{Cluster, store};
+use crate::table_loads::staged;
 use crate::world::{World, bytes, flush_with_live_data, put, run};
 
 fn rated(per_second: u64) -> Policy {
@@ -315,6 +317,38 @@ fn a_full_namespace_that_is_written_to_does_not_flush_every_second() {
     assert!((1..=11 * KEYSPACES).contains(&flushed), "{flushed}");
 }
 
+/// Fills a memtable of another keyspace until the engine flushes it, as a Raft log or hints do.
+fn flush_another_keyspace(world: &World) {
+    let engine = world.node().engine();
+    let other = engine.keyspace("other");
+    let other = other.or_else(|_| engine.create_keyspace("other", KeyspaceOptions::default()));
+    let other = other.unwrap();
+    let before = other.flushes();
+    while other.flushes() == before {
+        other.put(b"k", &[0; 1000], Durability::Buffered).unwrap();
+        world.work();
+    }
+}
+
+#[test]
+fn flush_of_another_keyspace_frees_no_quota() {
+    let world = World::with(|config| config.engine.threads = 0);
+    let policy = Policy {
+        bytes_max: Some(100_000),
+        ..Policy::default()
+    };
+    world.create("half", policy);
+    rest(&world, 1);
+    world.set("half", "k", vec![7; 50_000]);
+    flush_another_keyspace(&world);
+    rest(&world, 1);
+    let counted = world
+        .node()
+        .cluster_quotas()
+        .bytes(&world.namespace("half"));
+    assert!(counted >= 50_000, "{counted}");
+}
+
 impl Cluster {
     fn limit(&self, change: &str) {
         let change: PolicyChange = serde_json::from_str(change).unwrap();
@@ -423,6 +457,53 @@ fn dead_records_free_their_quota_without_tombstone_gc() {
     assert!(!cluster.admits(0) && !admits_later());
     write(Payload::Delete);
     assert!(admits_later());
+}
+
+/// If a node overlooked its unflushed sessions, it would not scan for their live bytes either. A flush
+/// of the data would then reveal all of them at once, and fill the quota.
+#[test]
+fn expired_sessions_stay_uncounted_when_they_are_flushed() {
+    let mut cluster = Cluster::replicas(2, 0);
+    for world in &mut cluster.nodes {
+        world.config.engine.memtable_len = Some(256 << 10);
+        world.restart();
+    }
+    cluster.tell_all();
+    cluster.limit(r#"{"bytes_max":10000}"#);
+    let random = SeededRandom::new(1);
+    for _ in 0..4 {
+        for _ in 0..5 {
+            let key = Vec::from_iter((0..100).flat_map(|_| random.next_u64().to_le_bytes()));
+            let payload = put_payload(bytes("v"), Some(cluster.nodes[0].node().now() + 500));
+            let version = cluster.mint(0, &key, payload.clone());
+            cluster.serve(1, &key, store(&payload, version));
+        }
+        cluster.nodes.iter().for_each(flush_another_keyspace);
+        cluster.share_quotas();
+        for world in &cluster.nodes {
+            world.node().maintenance().reclaim_space();
+        }
+    }
+    for world in &cluster.nodes {
+        flush_with_live_data(world.node());
+    }
+    cluster.share_quotas();
+    assert!(cluster.admits(0));
+}
+
+#[test]
+fn rows_that_are_never_stored_stop_counting_without_a_flush() {
+    let cluster = Cluster::replicas(2, 0);
+    cluster.limit(r#"{"bytes_max":10000}"#);
+    cluster.share_quotas();
+    let counted = || {
+        let world = &cluster.nodes[0];
+        world.node().cluster_quotas().bytes(&world.namespace(NS))
+    };
+    staged(&cluster, [true; 2]);
+    assert!(counted() > 0);
+    cluster.share_quotas();
+    assert_eq!(counted(), 0);
 }
 
 /// Each attempt fills the disk and pauses other compactions.
