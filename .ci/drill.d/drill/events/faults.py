@@ -101,8 +101,9 @@ def lost_and_damaged_disks(stage: Stage) -> None:
         for key, value in values.items():
             archive.put(key, value)
         # A Raft log can be larger than the archive, but it is compacted later, into a newer file.
-        archive_len = sum(map(len, values.values()))
-        table = min(one for one in compacted_tables(stage, damaged) if size_of(one) >= archive_len)
+        # Each of five nodes has about three fifths of the archive.
+        least = sum(map(len, values.values())) // 3
+        table = min(one for one in compacted_tables(stage, damaged) if size_of(one) >= least)
         lost.kill()
         # The archive has most of the table's bytes, and its keys sort last.
         flip_bits(table, [size_of(table) * tenths // 10 for tenths in range(5, 9)])
