@@ -99,8 +99,9 @@ class Kubernetes(EtcdApplication):
     def verify(self) -> None:
         """Requires a whole new rollout, renewed leases and a complete list."""
         self._awaited = self._awaited or self._release + 1
-        self._roll_out()
-        eventually(self._release > self._awaited, f"release {self._release} is not rolled out")
+        seen = self._roll_out()
+        failure = f"release {self._release} is not rolled out: {seen}"
+        eventually(self._release > self._awaited, failure)
         for program in LEADERS:
             renewed = self.api.get(f"{LEASES}/{program}")["spec"]["renewTime"]
             age = (datetime.now(UTC) - datetime.fromisoformat(renewed)).total_seconds()
@@ -120,8 +121,11 @@ class Kubernetes(EtcdApplication):
             marker = {"kind": "ConfigMap", "data": {"turn": str(self.turn)}}
             self.api.apply(f"{CORE}/configmaps", "marker", marker)
 
-    def _roll_out(self) -> None:
-        """Starts the scheduled pods, and goes on to the next release once this one is complete."""
+    def _roll_out(self) -> str:
+        """Starts the scheduled pods, and goes on to the next release once this one is complete.
+
+        Returns a description of the pods and the deployment, for the message of a failure.
+        """
         image = f"web:{self._release}"
         status = self.api.apply(DEPLOYMENTS, "web", deployment(image)).get("status", {})
         pods = self.api.get(f"{CORE}/pods")["items"]
@@ -134,6 +138,7 @@ class Kubernetes(EtcdApplication):
         found = [(pod["spec"]["containers"][0]["image"], pod["status"]["phase"]) for pod in pods]
         if found == [(image, "Running")] * REPLICAS and status.get("readyReplicas") == REPLICAS:
             self._release += 1
+        return f"the pods are {found}, and the deployment has the status {status}"
 
     def _read_page(self) -> bool:
         """Continues the list, also across faults. Returns whether it has further pages."""
