@@ -1,6 +1,7 @@
 """A Kubernetes control plane that rolls out one Deployment again and again.
 
-No kubelet runs. The application registers a node without an address, and reports its pods as ready.
+No kubelet runs. The application registers a node without an address, reports its pods as ready, and
+removes those that are terminating.
 """
 
 import time
@@ -122,23 +123,36 @@ class Kubernetes(EtcdApplication):
             self.api.apply(f"{CORE}/configmaps", "marker", marker)
 
     def _roll_out(self) -> str:
-        """Starts the scheduled pods, and goes on to the next release once this one is complete.
+        """Runs the pods, and goes on to the next release once this one is complete.
 
         Returns a description of the pods and the deployment, for the message of a failure.
         """
         image = f"web:{self._release}"
         status = self.api.apply(DEPLOYMENTS, "web", deployment(image)).get("status", {})
-        pods = self.api.get(f"{CORE}/pods")["items"]
-        for pod in pods:
-            if pod["spec"].get("nodeName") and pod["status"]["phase"] == "Pending":
-                ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-                # The controller may just have deleted the pod.
-                with suppress(NotYet):
-                    self._set_status(f"{CORE}/pods/{pod['metadata']['name']}", ready)
+        pods = self._run_pods()
         found = [(pod["spec"]["containers"][0]["image"], pod["status"]["phase"]) for pod in pods]
         if found == [(image, "Running")] * REPLICAS and status.get("readyReplicas") == REPLICAS:
             self._release += 1
         return f"the pods are {found}, and the deployment has the status {status}"
+
+    def _run_pods(self) -> list[Json]:
+        """Does the work of a kubelet, and returns the pods that remain.
+
+        A grace period of zero would not spare the removal. The API server then marks and deletes a
+        pod in two writes, and a fault between them leaves a pod that the controller ignores.
+        """
+        items = self.api.get(f"{CORE}/pods")["items"]
+        pods = {f"{CORE}/pods/{pod['metadata']['name']}": pod for pod in items}
+        for path, pod in list(pods.items()):
+            # The pod may just have been deleted. After other failures, the next call retries.
+            with suppress(NotYet):
+                if "deletionTimestamp" in pod["metadata"]:
+                    self.api.request("DELETE", f"{path}?gracePeriodSeconds=0")
+                    del pods[path]
+                elif pod["spec"].get("nodeName") and pod["status"]["phase"] == "Pending":
+                    ready = [{"type": "Ready", "status": "True"}]
+                    self._set_status(path, {"phase": "Running", "conditions": ready})
+        return list(pods.values())
 
     def _read_page(self) -> bool:
         """Continues the list, also across faults. Returns whether it has further pages."""
@@ -184,7 +198,6 @@ def deployment(image: str) -> Json:
     pod = {
         "containers": [{"name": "web", "image": image}],
         "tolerations": [{"operator": "Exists"}],
-        "terminationGracePeriodSeconds": 0,
     }
     spec = {
         "replicas": REPLICAS,
