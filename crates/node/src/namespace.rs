@@ -36,6 +36,11 @@ pub(crate) const fn owner_id(id: NamespaceId) -> NamespaceId {
     NamespaceId::new(id.get() & !CHUNKS_BIT)
 }
 
+/// Returns the id of the chunk namespace that belongs to the namespace `id`.
+pub(crate) const fn chunks_id(id: NamespaceId) -> NamespaceId {
+    NamespaceId::new(id.get() | CHUNKS_BIT)
+}
+
 /// A namespace with the policy that it had when it was looked up.
 #[derive(Clone, Debug)]
 pub struct Namespace {
@@ -142,7 +147,7 @@ impl Namespace {
 
     /// Derives the chunk namespace from the id and the policy.
     fn with_chunks(self) -> Self {
-        let id = NamespaceId::new(self.id.get() | CHUNKS_BIT);
+        let id = chunks_id(self.id);
         let chunks = (id != self.id && id <= NamespaceId::MAX).then(|| Self {
             id,
             name: self.name.clone(),

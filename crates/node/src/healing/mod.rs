@@ -8,6 +8,7 @@
 //! | Keyspace | Preparation |
 //! |---|---|
 //! | User keys and chunks | The ranges are copied from other replicas, or the replicas are rebuilt (`partitions`) |
+//! | Keys and chunks of dropped namespaces | They are deleted again |
 //! | The state and the logs of shards | The copies move to fresh slots |
 //! | Hints and the queues for other regions | They are dropped and flagged for repair |
 //! | Key indexes | The keys of the damaged ranges are listed again, also after damage in user keys (`key_indexes`) |
@@ -270,7 +271,10 @@ impl Healer {
         let (shared, mut may_lose_intents) = (&self.node.shared, false);
         match (&*damage.keyspace, shared.store.region_hints.queues()) {
             _ if damage.keys.is_empty() => {}
-            (DATA, _) => partitions::reset_clocks(&self.node, &case.partitions.rebuilt)?,
+            (DATA, _) => {
+                partitions::reset_clocks(&self.node, &case.partitions.rebuilt)?;
+                shared.catalog.delete_dropped(&shared.store, &damage.keys)?;
+            }
             (HINTS, _) => may_lose_intents = shared.hints.give_up(&damage.keys)?,
             (regions::KEYSPACE, Some(queues)) => queues.give_up(&damage.keys)?,
             _ => {}

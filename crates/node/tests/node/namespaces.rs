@@ -181,6 +181,43 @@ fn drop_removes_the_keys_and_retires_the_namespace_id() {
     assert_eq!(world.get("n", "1"), None);
 }
 
+/// The injected bug stands in for the refill of the namespaces that still exist.
+#[cfg(feature = "plant")]
+#[test]
+fn catalog_4_keys_of_dropped_namespaces_stay_deleted_when_their_delete_is_damaged() {
+    use ringwood_env::faulty::CrashMode;
+    use ringwood_node::Healer;
+    use ringwood_node::plant::{Plant, plant};
+
+    use crate::world::{FIRST_BLOCK, flush_table};
+
+    let mut world = World::with(|config| config.engine.threads = 0);
+    let all = ["first", "second", "third", "fourth"];
+    for name in all {
+        world.create(name, Policy::default());
+        world.set(name, "key", name);
+    }
+    let engine = world.node().engine();
+    engine.flush().unwrap();
+    for name in ["second", "fourth"] {
+        world.node().namespace_admin().remove(name).unwrap();
+    }
+    let (table, _) = flush_table(&world, "data");
+    assert!(world.disk.flip(&table, FIRST_BLOCK, 0));
+    engine.suspect_file(table.as_ref());
+    assert!(!engine.examine_damage()[0].keys.is_empty());
+
+    plant(Some(Plant::DamageDroppedEarly));
+    Healer::new(world.node()).step();
+    plant(None);
+    assert!(engine.known_damage().is_empty());
+    world.crash(CrashMode::LoseAll);
+    assert_eq!(stored_keys(world.node()), 2);
+    for name in ["first", "third"] {
+        assert_eq!(world.keys(name, scan_all(10)), ["key"]);
+    }
+}
+
 /// INVARIANT catalog-2.
 #[test]
 fn no_write_is_applied_after_a_namespace_drop() {
