@@ -11,8 +11,8 @@
 //!   a drop holds all partition locks.
 //! - `catalog-3`: if a drop fails and nothing was written, the namespace is usable again. If the
 //!   outcome is unknown, the namespace rejects reads and writes until a restart recovers the log.
-//! - `catalog-4`: the keys of a dropped namespace stay deleted, even if damage destroys the delete
-//!   (`dropped`).
+//! - `catalog-4`: self-healing does not bring back the keys of a dropped namespace, even if the
+//!   damaged file held their delete (`dropped`).
 //!
 //! # Format
 //! Keyspace `system`:

@@ -181,23 +181,27 @@ fn drop_removes_the_keys_and_retires_the_namespace_id() {
     assert_eq!(world.get("n", "1"), None);
 }
 
-/// The injected bug stands in for the refill of the namespaces that still exist.
+/// A standalone node cannot refill, so the injected bug makes the healer remove the file anyway.
 #[cfg(feature = "plant")]
 #[test]
 fn catalog_4_keys_of_dropped_namespaces_stay_deleted_when_their_delete_is_damaged() {
     use ringwood_env::faulty::CrashMode;
+    use ringwood_lsm::Durability;
     use ringwood_node::Healer;
     use ringwood_node::plant::{Plant, plant};
 
     use crate::world::{FIRST_BLOCK, flush_table};
 
     let mut world = World::with(|config| config.engine.threads = 0);
-    let all = ["first", "second", "third", "fourth"];
-    for name in all {
-        world.create(name, Policy::default());
-        world.set(name, "key", name);
-    }
     let engine = world.node().engine();
+    let data = engine.keyspace("data").unwrap();
+    for name in ["first", "second", "third", "fourth"] {
+        let id = world.create(name, Policy::default()).id().get();
+        world.set(name, "key", name);
+        let chunk = [&(id | 1 << 31).to_be_bytes()[..], b"\0\0chunk"].concat();
+        data.put(&chunk, b"", Durability::Buffered).unwrap();
+    }
+    drop(data);
     engine.flush().unwrap();
     for name in ["second", "fourth"] {
         world.node().namespace_admin().remove(name).unwrap();
@@ -212,7 +216,7 @@ fn catalog_4_keys_of_dropped_namespaces_stay_deleted_when_their_delete_is_damage
     plant(None);
     assert!(engine.known_damage().is_empty());
     world.crash(CrashMode::LoseAll);
-    assert_eq!(stored_keys(world.node()), 2);
+    assert_eq!(stored_keys(world.node()), 4, "two keys and two chunks");
     for name in ["first", "third"] {
         assert_eq!(world.keys(name, scan_all(10)), ["key"]);
     }

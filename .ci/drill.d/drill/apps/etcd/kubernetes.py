@@ -138,7 +138,7 @@ class Kubernetes(EtcdApplication):
     def _run_pods(self) -> list[Json]:
         """Does the work of a kubelet, and returns the pods that remain.
 
-        A grace period of zero would not spare the removal. The API server then marks and deletes a
+        The removal is needed even with a grace period of zero. The API server marks and deletes a
         pod in two writes, and a fault between them leaves a pod that the controller ignores.
         """
         items = self.api.get(f"{CORE}/pods")["items"]
