@@ -73,6 +73,9 @@ def await_equal(process: Process, is_equal: bool = True) -> Json:
 def main(checks: list[Callable[[Site], None]], listen_flag: str) -> None:
     """Runs the checks that the command line names after the binary, or else all."""
     binary, *names = sys.argv[1:]
+    # Under `nohup`, the imports would ignore SIGHUP too. A child does not inherit a handler.
+    if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda _number, _frame: None)
     by_name = {check.__name__: check for check in checks}
     has_failed = False
     for name in names or by_name:
