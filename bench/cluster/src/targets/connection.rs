@@ -173,7 +173,10 @@ impl Connection {
                     let acknowledgement = grpc::frame(kind, grpc::ACKNOWLEDGED, 0, echo);
                     self.stream.write_all(&acknowledgement)?;
                 }
-                grpc::RESET | grpc::GO_AWAY => bail!("the server reset the stream"),
+                // A server may add `NO_ERROR` if it has responded before it saw the request's end.
+                grpc::RESET if payload == [0; 4] => {}
+                grpc::RESET => bail!("the server reset the stream with the code {payload:?}"),
+                grpc::GO_AWAY => bail!("the server is closing the connection: {payload:?}"),
                 _ => {}
             }
         }
