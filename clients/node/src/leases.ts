@@ -10,6 +10,11 @@ import { TICK_MS } from "./monitor.js";
 
 /** The longest wait of one request for a lock. */
 const WAIT_STEP_MS = 10_000;
+/**
+ * The timeouts of the first keep-alive, before it gets the client's. A node that is cut off from its
+ * peers holds a request until its timeout, which could outlast the new lease.
+ */
+const FIRST_TIMEOUTS_MS = [2_000, 2_000];
 /** A timer with a longer delay would fire at once. */
 const DELAY_MAX_MS = 2 ** 31 - 1;
 
@@ -113,7 +118,7 @@ export class HeldLease implements Lease {
     call.json({ ttl: this.#ttlMs / 1000, for_key64: this.#key && base64(this.#key) });
     this.id = BigInt((await this.#executor.send<{ lease: string }>(call)).json.lease);
     // The grant may have spent most of the TTL on a failover.
-    await this.#renew(call.timeoutMs);
+    await this.#renewFirst(call.timeoutMs);
     void this.#keepAlive();
     return this;
   }
@@ -164,6 +169,17 @@ export class HeldLease implements Lease {
     }
     clearTimeout(this.#expiry);
     this.#executor.onClose.delete(stop);
+  }
+
+  async #renewFirst(timeoutMs: number): Promise<void> {
+    for (const shortMs of FIRST_TIMEOUTS_MS.filter((one) => one < timeoutMs)) {
+      try {
+        return await this.#renew(shortMs);
+      } catch (error) {
+        if (!expected(error).retryable) throw error;
+      }
+    }
+    return this.#renew(timeoutMs);
   }
 
   async #renew(timeoutMs: number): Promise<void> {

@@ -180,6 +180,11 @@ test("a watch resumes after its last whole line", async (context) => {
   );
 });
 
+test("the first keep-alive does not wait until the lease has expired", async (context) => {
+  const { kv } = await serve(context, [reply({ lease: "1" }), HANG, reply({})]);
+  assert.ok(!(await kv.holdLease({ ttlSeconds: 60 })).lost);
+});
+
 test("a lease is lost without confirmed keep-alives", async (context) => {
   const { kv } = await serve(context, [reply({ lease: "1" }), reply({}), HANG]);
   const { signal } = await kv.holdLease({ ttlSeconds: 1 });

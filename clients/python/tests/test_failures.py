@@ -235,6 +235,11 @@ def test_watch_resumes_after_its_last_whole_line(connect, serve):
     assert [path.partition("?")[2] for path, _ in server.requests] == ["", "cursor=a", "cursor=b"]
 
 
+def test_first_keep_alive_does_not_wait_until_the_lease_has_expired(connect, serve):
+    server = serve(reply({"lease": "1"}), HANG, reply({}))
+    assert not connect(server.address).namespace("n").hold_lease(ttl=60).lost
+
+
 def test_lease_is_lost_without_confirmed_keep_alives(connect, serve):
     server = serve(reply({"lease": "1"}), reply({}), HANG)
     assert connect(server.address).namespace("n").hold_lease(ttl=1).wait_lost(60)

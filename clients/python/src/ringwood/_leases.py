@@ -14,6 +14,9 @@ from ._monitor import TICK
 
 # The longest wait of one request for a lock.
 WAIT_STEP = 10
+# The timeouts of the first keep-alive, before it gets the client's. A node that is cut off from its
+# peers holds a request until its timeout, which could outlast the new lease.
+FIRST_TIMEOUTS = (2, 2)
 
 
 class AsyncLease:
@@ -88,10 +91,19 @@ class AsyncLease:
         call = self._call("leases").write("POST", "keyed").json({"ttl": self._ttl, **place})
         self.id = int((await self._executors.send(call)).json["lease"])
         # The grant may have spent most of the TTL on a failover.
-        await self._renew(call.timeout)
+        await self._renew_first(call.timeout)
         self._owner.held_leases.add(self._stop)
         self._owner.runtime.spawn(self._keep_alive())
         self._owner.settle()
+
+    async def _renew_first(self, timeout: float) -> None:
+        for short in (one for one in FIRST_TIMEOUTS if one < timeout):
+            try:
+                return await self._renew(short)
+            except RingwoodError as error:
+                if not error.retryable:
+                    raise
+        return await self._renew(timeout)
 
     async def _renew(self, timeout: float) -> None:
         call, sent_at = self._call(f"leases/{self.id}/keep-alive").json({}), monotonic()

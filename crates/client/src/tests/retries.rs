@@ -15,6 +15,14 @@ fn app(addresses: &[&str]) -> Namespace {
 }
 
 #[tokio::test]
+async fn first_keep_alive_does_not_wait_until_the_lease_has_expired() {
+    let status = || Reply::json(&json!({"lease": "1", "ttl": 60, "remaining_ms": 1, "keys": 0}));
+    let server = Mock::for_writes("strong", vec![status(), Reply::Hang, status()]).await;
+    let lease = app(&[&server.address]).grant_lease(Duration::from_secs(60));
+    assert!(!lease.await.unwrap().hold().await.unwrap().is_lost());
+}
+
+#[tokio::test]
 async fn write_that_had_no_effect_is_retried() {
     let (_socket, closed) = closed_port();
     let overloaded = Reply::problem(Code::Overloaded, Outcome::NotApplied);
