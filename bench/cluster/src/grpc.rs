@@ -118,6 +118,8 @@ impl Grpc {
                 let acknowledged = frame(kind, ACKNOWLEDGED, 0, same);
                 self.stream.get_mut().write_all(&acknowledged)?;
             }
+            // A server may add `NO_ERROR` if it has responded before it saw the request's end.
+            RESET if stream != call && payload == [0; 4] => {}
             RESET | GO_AWAY => bail!("the server reset the stream"),
             _ => {}
         }
