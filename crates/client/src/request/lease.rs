@@ -21,9 +21,6 @@ use crate::transport::Response;
 
 /// The pause after a keep-alive that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The timeouts of the first keep-alive, before it gets the client's. A node that is cut off from its
-/// peers holds a request until its timeout, which could outlast the new lease.
-const FIRST_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2); 2];
 
 /// A request for a new lease.
 #[must_use = "a request does nothing until it is awaited"]
@@ -142,7 +139,8 @@ impl Lease {
         revokes: bool,
         other_loss: impl Future<Output = Error> + Send + 'static,
     ) -> Result<KeepAlive> {
-        let (sent_at, ttl) = self.renew_first().await?;
+        let sent_at = Instant::now();
+        let ttl = self.keep_alive().await?.ttl;
         let (report, state) = watch::channel(Ok(sent_at + ttl));
         let revokes = Arc::new(AtomicBool::new(revokes));
         let (lease, must_revoke) = (self.clone(), Arc::clone(&revokes));
@@ -159,25 +157,6 @@ impl Lease {
             }
         });
         Ok(KeepAlive { state, revokes })
-    }
-
-    /// Returns the time at which the first confirmed keep-alive was sent, and the TTL.
-    async fn renew_first(&self) -> Result<(Instant, Duration)> {
-        for short in FIRST_TIMEOUTS {
-            if short < self.scope.timeout {
-                match self.renew_within(short).await {
-                    Err(error) if error.is_transient() => {}
-                    result => return result,
-                }
-            }
-        }
-        self.renew_within(self.scope.timeout).await
-    }
-
-    async fn renew_within(&self, timeout: Duration) -> Result<(Instant, Duration)> {
-        let (mut lease, sent_at) = (self.clone(), Instant::now());
-        lease.scope.timeout = timeout;
-        Ok((sent_at, lease.keep_alive().await?.ttl))
     }
 
     /// A lease lasts at least `ttl` from the sending of its latest confirmed keep-alive.
