@@ -12,7 +12,8 @@ import { TICK_MS } from "./monitor.js";
 const WAIT_STEP_MS = 10_000;
 /**
  * The timeouts of the first keep-alive, before it gets the client's. A node that is cut off from its
- * peers holds a request until its timeout, which could outlast the new lease.
+ * peers holds a request until its timeout, which could outlast the new lease. A short TTL
+ * shortens them.
  */
 const FIRST_TIMEOUTS_MS = [2_000, 2_000];
 /** A timer with a longer delay would fire at once. */
@@ -113,18 +114,20 @@ export class HeldLease implements Lease {
     );
   }
 
-  async grant(): Promise<this> {
+  /** If `signal` aborts this, the lease has no key yet, and simply expires. */
+  async grant(signal?: AbortSignal): Promise<this> {
     const call = this.#call("leases").write("POST", "keyed");
+    call.signal = signal;
     call.json({ ttl: this.#ttlMs / 1000, for_key64: this.#key && base64(this.#key) });
     this.id = BigInt((await this.#executor.send<{ lease: string }>(call)).json.lease);
     // The grant may have spent most of the TTL on a failover.
-    await this.#renewFirst(call.timeoutMs);
+    await this.#renewFirst(call.timeoutMs, signal);
     void this.#keepAlive();
     return this;
   }
 
   async acquire(key: Data, value: Data, deadline: number, signal?: AbortSignal): Promise<Lock> {
-    await this.grant();
+    await this.grant(signal);
     try {
       while (!this.lost) {
         const left = Math.max(0, deadline - performance.now());
@@ -171,19 +174,20 @@ export class HeldLease implements Lease {
     this.#executor.onClose.delete(stop);
   }
 
-  async #renewFirst(timeoutMs: number): Promise<void> {
+  async #renewFirst(timeoutMs: number, signal?: AbortSignal): Promise<void> {
     for (const shortMs of FIRST_TIMEOUTS_MS.filter((one) => one < timeoutMs)) {
       try {
-        return await this.#renew(shortMs);
+        return await this.#renew(Math.min(shortMs, this.#ttlMs / 4), signal);
       } catch (error) {
         if (!expected(error).retryable) throw error;
       }
     }
-    return this.#renew(timeoutMs);
+    return this.#renew(timeoutMs, signal);
   }
 
-  async #renew(timeoutMs: number): Promise<void> {
-    const send = (call: Call) => this.#executor.send<EntryJson>(Object.assign(call, { timeoutMs }));
+  async #renew(timeoutMs: number, signal?: AbortSignal): Promise<void> {
+    const send = (call: Call) =>
+      this.#executor.send<EntryJson>(Object.assign(call, { timeoutMs, signal }));
     const sentAt = performance.now();
     await send(this.#call(`leases/${this.id}/keep-alive`).json({}));
     this.#validUntil = sentAt + this.#ttlMs;

@@ -185,9 +185,27 @@ test("the first keep-alive does not wait until the lease has expired", async (co
   assert.ok(!(await kv.holdLease({ ttlSeconds: 60 })).lost);
 });
 
+test("the first keep-alive of a short lease leaves time for another node", async (context) => {
+  const { kv, requests } = await serve(context, [reply({ lease: "1" })]);
+  await kv.holdLease({ ttlSeconds: 2 });
+  assert.ok(Number(requests[1].headers["ringwood-timeout-ms"]) <= 500);
+});
+
+test("a signal aborts every request for a lock", { timeout: 30_000 }, async (context) => {
+  // The requests are the grant, the first keep-alive and the lock.
+  for (const answered of [0, 1, 2]) {
+    const controller = new AbortController();
+    const script = [...Array(answered).fill(reply({ lease: "1" })), () => controller.abort()];
+    const { kv } = await serve(context, script);
+    await assert.rejects(kv.lock("k", { signal: controller.signal }), { name: "AbortError" });
+  }
+});
+
 test("a lease is lost without confirmed keep-alives", async (context) => {
-  const { kv } = await serve(context, [reply({ lease: "1" }), reply({}), HANG]);
+  const script = [reply({ lease: "1" })];
+  const { kv } = await serve(context, script);
   const { signal } = await kv.holdLease({ ttlSeconds: 1 });
+  script[0] = HANG;
   if (!signal.aborted) await once(signal, "abort");
   assert.equal(signal.reason.code, "TIMED_OUT");
 });

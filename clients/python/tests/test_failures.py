@@ -240,9 +240,18 @@ def test_first_keep_alive_does_not_wait_until_the_lease_has_expired(connect, ser
     assert not connect(server.address).namespace("n").hold_lease(ttl=60).lost
 
 
+def test_first_keep_alive_of_a_short_lease_leaves_time_for_another_node(connect, serve):
+    server = serve(reply({"lease": "1"}))
+    connect(server.address).namespace("n").hold_lease(ttl=2)
+    _, headers = server.requests[1]
+    assert int(headers["ringwood-timeout-ms"]) <= 500
+
+
 def test_lease_is_lost_without_confirmed_keep_alives(connect, serve):
-    server = serve(reply({"lease": "1"}), reply({}), HANG)
-    assert connect(server.address).namespace("n").hold_lease(ttl=1).wait_lost(60)
+    server = serve(reply({"lease": "1"}))
+    lease = connect(server.address).namespace("n").hold_lease(ttl=1)
+    server.script = [HANG]
+    assert lease.wait_lost(60)
 
 
 @pytest.mark.parametrize("key", [{"create_revision": "6", "lease": "1"}, {"create_revision": "5"}])

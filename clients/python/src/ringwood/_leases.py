@@ -15,7 +15,8 @@ from ._monitor import TICK
 # The longest wait of one request for a lock.
 WAIT_STEP = 10
 # The timeouts of the first keep-alive, before it gets the client's. A node that is cut off from its
-# peers holds a request until its timeout, which could outlast the new lease.
+# peers holds a request until its timeout, which could outlast the new lease. A short TTL
+# shortens them.
 FIRST_TIMEOUTS = (2, 2)
 
 
@@ -99,7 +100,7 @@ class AsyncLease:
     async def _renew_first(self, timeout: float) -> None:
         for short in (one for one in FIRST_TIMEOUTS if one < timeout):
             try:
-                return await self._renew(short)
+                return await self._renew(min(short, self._ttl / 4))
             except RingwoodError as error:
                 if not error.retryable:
                     raise
