@@ -13,6 +13,7 @@ from redis import Redis, RedisError
 
 from drill.apps import ON_ETCD
 from drill.apps.base import Application, RedisApplication
+from drill.apps.etcd.kubernetes import Kubernetes
 from drill.apps.queues import Celery, Rq
 from drill.apps.storage import Bystander
 from drill.checks import eventually, in_parallel, require, retry
@@ -54,6 +55,9 @@ def restore(stage: Stage) -> None:
         restoring = time.monotonic()
         cluster.cli(f"restore {target()} --overwrite --yes {keep_tokens}")
         loss.erased = backed_up, restoring
+    for app in stage.apps():
+        if isinstance(app, Kubernetes):
+            stage.perform(app, app.restart_controller_manager)
 
 
 def export_import(stage: Stage) -> None:

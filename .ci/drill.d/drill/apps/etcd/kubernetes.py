@@ -81,6 +81,18 @@ class Kubernetes(EtcdApplication):
         require(worker.name in LEADERS and self.event in LEASE_BREAKERS, worker.describe_exit())
         self.spawn(*self.api.leader(worker.name), log=worker.name)
 
+    def restart_controller_manager(self) -> None:
+        """Follows the manual after a restore. The API server and the scheduler keep running.
+
+        The controller manager waits until a watch confirms each of its deletes. If a restore brings
+        the pod back first, that ReplicaSet stands still for five minutes.
+        """
+        for process in self._processes:
+            if process.name == "kube-controller-manager":
+                # `on_exit` starts the new one.
+                process.kill()
+                process.wait()
+
     def create_objects(self, total: int) -> None:
         def create(name: str) -> None:
             item = {"kind": "ConfigMap", "data": {"text": name * 80}}
