@@ -35,7 +35,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The rings of a node. Their tasks start on first use, and end with this value.
 #[derive(Default)]
-pub(crate) struct ReadRings(OnceLock<Box<[RingHandle]>>);
+pub(crate) struct ReadRings {
+    rings: OnceLock<Box<[RingHandle]>>,
+    /// The runtime of the tasks. If it is unset, they run on that of the first read.
+    runtime: OnceLock<Handle>,
+}
 
 /// Yields the reads once they have ended, or an error if the ring has failed.
 pub(crate) type StartedReads = oneshot::Receiver<Vec<FileRead>>;
@@ -57,6 +61,11 @@ struct Charge {
 }
 
 impl ReadRings {
+    /// Makes the tasks run on the current runtime, even if the first read comes from another one.
+    pub(crate) fn bind_to_current_runtime(&self) {
+        self.runtime.get_or_init(Handle::current);
+    }
+
     /// Takes the reads of `fetch` and starts them. Returns `None`, and takes nothing, if they need a thread.
     pub(crate) fn start(&self, fetch: &mut Fetch) -> Option<StartedReads> {
         let limit = match fetch.reads() {
@@ -65,7 +74,7 @@ impl ReadRings {
             [_] => LEN_MAX,
             _ => LEN_MAX / 2,
         };
-        let rings = self.0.get_or_init(start_tasks);
+        let rings = self.rings();
         let len_of = |ring: &&RingHandle| ring.len.load(Relaxed);
         let free = rings.iter().find(|ring| len_of(ring) < BUSY_LEN);
         let ring = free.or_else(|| rings.iter().min_by_key(len_of))?;
@@ -76,6 +85,19 @@ impl ReadRings {
         // If the runtime has ended, this drops the request, which wakes the receiver.
         let _ = ring.requests.send(request);
         Some(started)
+    }
+
+    fn rings(&self) -> &[RingHandle] {
+        self.rings.get_or_init(|| {
+            let _entered = self.runtime.get().map(Handle::enter);
+            start_tasks()
+        })
+    }
+
+    /// Starts the tasks, as the first read does, and returns their number.
+    #[cfg(test)]
+    pub(crate) fn start_without_read(&self) -> usize {
+        self.rings().len()
     }
 }
 

@@ -160,6 +160,8 @@ impl ReplicationDriver {
 
     /// Starts one lane for each worker thread of `bulk_runtime`, or else of the current runtime.
     fn start_lanes(self: &Arc<Self>, bulk_runtime: Option<&Handle>) -> Box<[LaneHandle]> {
+        // A bulk lane may make the first read, but its runtime cannot wait for a ring.
+        self.rings.bind_to_current_runtime();
         let runtime = bulk_runtime.map_or_else(Handle::current, Handle::clone);
         let start = |_| {
             let (inputs, receiver) = mpsc::unbounded_channel();
@@ -199,7 +201,31 @@ impl Drop for Waiter<'_> {
 
 #[cfg(test)]
 mod tests {
+    use ringwood_env::FaultyDisk;
+    use ringwood_node::{Node, NodeConfig};
+    use tokio::runtime::Builder;
+
     use super::*;
+    use crate::admission::Limits;
+
+    #[test]
+    fn first_read_of_a_bulk_lane_starts_the_rings_on_the_runtime_of_the_node() {
+        // Nothing drives these runtimes, so every task that was spawned stays alive.
+        let [main, bulk] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
+        let tasks = || [&main, &bulk].map(|runtime| runtime.metrics().num_alive_tasks());
+        let _in_main = main.enter();
+        let mut config = NodeConfig::new("store");
+        config.engine.disk = Arc::new(FaultyDisk::new(1));
+        config.engine.log_segment_len = 256 << 10;
+        let node = Node::open(config).unwrap();
+        let driver = Arc::new(ReplicationDriver::new(node, &Limits::default()));
+        let _lanes = driver.start_lanes(Some(bulk.handle()));
+        let [in_main, in_bulk] = tasks();
+
+        let _in_bulk = bulk.enter();
+        let rings = driver.rings.start_without_read();
+        assert_eq!(tasks(), [in_main + rings, in_bulk]);
+    }
 
     fn chosen(loads: [usize; 3], load: usize) -> usize {
         let lanes = loads.map(|load| LaneHandle {
