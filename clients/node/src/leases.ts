@@ -175,9 +175,10 @@ export class HeldLease implements Lease {
   }
 
   async #renewFirst(timeoutMs: number, signal?: AbortSignal): Promise<void> {
-    for (const shortMs of FIRST_TIMEOUTS_MS.filter((one) => one < timeoutMs)) {
+    const shortened = FIRST_TIMEOUTS_MS.map((one) => Math.min(one, this.#ttlMs / 4));
+    for (const shortMs of shortened.filter((one) => one < timeoutMs)) {
       try {
-        return await this.#renew(Math.min(shortMs, this.#ttlMs / 4), signal);
+        return await this.#renew(shortMs, signal);
       } catch (error) {
         if (!expected(error).retryable) throw error;
       }

@@ -186,9 +186,12 @@ test("the first keep-alive does not wait until the lease has expired", async (co
 });
 
 test("the first keep-alive of a short lease leaves time for another node", async (context) => {
-  const { kv, requests } = await serve(context, [reply({ lease: "1" })]);
-  await kv.holdLease({ ttlSeconds: 2 });
-  assert.ok(Number(requests[1].headers["ringwood-timeout-ms"]) <= 500);
+  for (const timeoutMs of [60_000, 2_000]) {
+    const { kv, requests } = await serve(context, [reply({ lease: "1" })], { timeoutMs });
+    await kv.holdLease({ ttlSeconds: 2 });
+    const first = requests.find(({ url }) => url.endsWith("/keep-alive"));
+    assert.ok(Number(first.headers["ringwood-timeout-ms"]) <= 500);
+  }
 });
 
 test("a signal aborts every request for a lock", { timeout: 30_000 }, async (context) => {

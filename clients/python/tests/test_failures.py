@@ -240,10 +240,11 @@ def test_first_keep_alive_does_not_wait_until_the_lease_has_expired(connect, ser
     assert not connect(server.address).namespace("n").hold_lease(ttl=60).lost
 
 
-def test_first_keep_alive_of_a_short_lease_leaves_time_for_another_node(connect, serve):
+@pytest.mark.parametrize("timeout", [60, 2])
+def test_first_keep_alive_of_a_short_lease_leaves_time_for_another_node(connect, serve, timeout):
     server = serve(reply({"lease": "1"}))
-    connect(server.address).namespace("n").hold_lease(ttl=2)
-    _, headers = server.requests[1]
+    connect(server.address, timeout=timeout).namespace("n").hold_lease(ttl=2)
+    headers = next(headers for path, headers in server.requests if path.endswith("/keep-alive"))
     assert int(headers["ringwood-timeout-ms"]) <= 500
 
 

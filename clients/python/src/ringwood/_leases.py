@@ -98,9 +98,10 @@ class AsyncLease:
         self._owner.settle()
 
     async def _renew_first(self, timeout: float) -> None:
-        for short in (one for one in FIRST_TIMEOUTS if one < timeout):
+        shortened = (min(one, self._ttl / 4) for one in FIRST_TIMEOUTS)
+        for short in (one for one in shortened if one < timeout):
             try:
-                return await self._renew(min(short, self._ttl / 4))
+                return await self._renew(short)
             except RingwoodError as error:
                 if not error.retryable:
                     raise
