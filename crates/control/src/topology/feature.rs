@@ -198,6 +198,8 @@ features! {
     180 => IncrementalBackups, protocol 17, "a backup that reads only the changes";
     /// A backup schedule takes recovery points beside the jobs, and a restore reads them.
     185 => RecoveryPoints, protocol 17, "a recovery point";
+    /// A leaving data node that stops responding stays a member until an operator removes it.
+    230 => SilentLeaversStay, protocol 18, "keeping a silent node that leaves";
 }
 
 impl Feature {
