@@ -13,13 +13,12 @@ from pathlib import Path
 import httpx
 
 from containers import Container, Runtime, wait_for_cluster
-from kubernetes import CORE, NAMESPACE, Kubernetes, api_server
+from kubernetes import CHART, CORE, IMAGE, NAMESPACE, TEMPLATE, Kubernetes, api_server, helm_upgrade
 from launcher import PATIENCE, wait_until
-from programs import DEPLOY, documents, expect_failure, run
+from programs import documents, expect_failure, run
 from rules import RULES
+from scaling import check_scaling
 
-CHART = DEPLOY / "helm/ringwood"
-IMAGE = "--set=image.repository=ringwood"
 SECURED = (
     "--set=encryption.existingSecret=encryption,encryption.backupSecret=backup",
     "--set=audit.enabled=true,audit.path=/var/lib/ringwood/audit/audit.log",
@@ -49,6 +48,8 @@ def main(binary: Path, folder: Path) -> None:
         kubernetes.call("POST", f"{CORE}/secrets", secret)
         check_secured_release(runtime, kubernetes, folder / "clients/app")
         print("Helm chart with TLS, encryption and an audit log: ok")
+        check_scaling(kubernetes)
+        print("Helm chart through scaling, rollbacks and a rolling update: ok")
 
 
 def check_templates(binary: Path) -> None:
@@ -56,14 +57,16 @@ def check_templates(binary: Path) -> None:
     [chart] = documents((CHART / "Chart.yaml").read_text())
     assert run(binary, "--version").split()[1] == chart["appVersion"] == chart["version"]
     run("helm", "lint", "--strict", CHART, IMAGE)
-    expect_failure("set image.repository", "helm", "template", CHART)
+    expect_failure("set image.repository", *TEMPLATE, CHART)
     for message, values in [
         ("replicaCount", "replicaCount=5"),
         ("tokenSecret", "monitoring.podMonitor.enabled=true"),
         ("needs tls.enabled", "tls.enabled=false,tls.clientCaSecret=clients"),
         ("choose one source", "tls.existingSecret=mine,tls.issuerRef.name=ca"),
+        ("set auth.existingSecret", "auth.existingSecret="),
+        ("set tls.existingSecret or tls.issuerRef", "tls.existingSecret="),
     ]:
-        expect_failure(message, "helm", "template", CHART, IMAGE, f"--set={values}")
+        expect_failure(message, *TEMPLATE, CHART, IMAGE, f"--set={values}")
 
     values = "auth.existingSecret=mine,tls.issuerRef.name=ca,monitoring.rules.enabled=true"
     values += ",monitoring.podMonitor.enabled=true,monitoring.podMonitor.tokenSecret=monitor"
@@ -75,7 +78,10 @@ def check_templates(binary: Path) -> None:
     assert tls["serverName"] in specs["Certificate"]["dnsNames"]
     assert tls["ca"]["secret"]["name"] == specs["Certificate"]["secretName"]
 
-    second = run("helm", "template", CHART, IMAGE, "--set=region=us,join={eu.example:7410}")
+    unguarded = run(*TEMPLATE, CHART, IMAGE, "--set=scaleDownGuard=false")
+    assert "ValidatingAdmissionPolicy" not in unguarded
+
+    second = run(*TEMPLATE, CHART, IMAGE, "--set=region=us,join={eu.example:7410}")
     assert "--region=us" in second
     assert "--join=eu.example:7410" in second
     assert "--bootstrap-expect" not in second
@@ -112,7 +118,8 @@ def check_secured_release(runtime: Runtime, kubernetes: Kubernetes, client: Path
         use_etcd(kubernetes, name, pods[0], client)
 
         # The new pod has a renewed certificate, and the running pods still have the first one.
-        run(*upgrade, "--set=replicas=4,tls.revision=2")
+        run(*upgrade, "--set=tls.revision=2")
+        kubernetes.autoscale(name, 4)
         renewed = state()
         assert [key for key in installed if installed[key] != renewed[key]] == ["tls"]
         added = runtime.create(kubernetes.pod(name, 3))
@@ -128,10 +135,6 @@ def check_secured_release(runtime: Runtime, kubernetes: Kubernetes, client: Path
     run("helm", "uninstall", name)
     run(*upgrade)
     assert all(state()[key] == installed[key] for key in ("auth", "ca")), "secrets must outlive it"
-
-
-def helm_upgrade(release: str, *flags: str) -> list[str]:
-    return ["helm", "upgrade", "--install", release, str(CHART), IMAGE, *flags]
 
 
 def passes(probe: str) -> bool:

@@ -1,7 +1,7 @@
 """Runs a Kubernetes API server, and stands in for the kubelet.
 
-The server validates and stores what Helm installs. No controller runs, so this module turns a
-StatefulSet into containers itself.
+The server validates and stores what Helm installs. No scheduler or kubelet runs, so this module
+turns a StatefulSet into containers itself. A check can also start the controllers.
 """
 
 import base64
@@ -19,8 +19,12 @@ import httpx
 
 from containers import HOST, Spec
 from launcher import PATIENCE, server, wait_until
-from programs import run
+from programs import DEPLOY, run
 
+CHART = DEPLOY / "helm/ringwood"
+IMAGE = "--set=image.repository=ringwood"
+# Renders the chart without a server. The chart then generates no secrets.
+TEMPLATE = ("helm", "template", "--set=auth.existingSecret=mine,tls.existingSecret=mine")
 NAMESPACE = "db"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 APPS = f"/apis/apps/v1/namespaces/{NAMESPACE}"
@@ -38,6 +42,30 @@ class Kubernetes:
         response = self._client.request(method, path, json=body)
         assert response.is_success, f"{method} {path}: {response.text}"
         return dict(response.json())
+
+    def patch(self, path: str, body: object) -> httpx.Response:
+        """Merges `body` into an object. The server may refuse."""
+        headers = {"Content-Type": "application/merge-patch+json"}
+        return self._client.patch(path, json=body, headers=headers)
+
+    def autoscale(self, name: str, replicas: int) -> None:
+        """Sends the request with which an autoscaler resizes a StatefulSet."""
+        path = f"{APPS}/statefulsets/{name}/scale?fieldManager=kube-controller-manager"
+        self.patch(path, {"spec": {"replicas": replicas}}).raise_for_status()
+
+    @contextmanager
+    def controllers(self) -> Iterator[None]:
+        """Runs the controllers of StatefulSets and autoscalers."""
+        flags = {
+            "kubeconfig": self._folder / "config",
+            "controllers": "statefulset,horizontalpodautoscaling,pvc-protection",
+            "horizontal-pod-autoscaler-sync-period": "1s",
+            "leader-elect": "false",
+            "secure-port": 0,
+        }
+        arguments = [f"--{name}={value}" for name, value in flags.items()]
+        with server(self._folder / "controllers.log", "kube-controller-manager", *arguments):
+            yield
 
     def is_ready(self) -> bool:
         with suppress(httpx.TransportError):
@@ -89,6 +117,10 @@ class Kubernetes:
         for key, value in self.secret(name).items():
             (folder / key).write_bytes(value)
             (folder / key).chmod(0o640)
+
+
+def helm_upgrade(release: str, *flags: str) -> list[str]:
+    return ["helm", "upgrade", "--install", release, str(CHART), IMAGE, *flags]
 
 
 def expand(text: str, environment: dict[str, str]) -> str:

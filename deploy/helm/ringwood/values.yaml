@@ -19,6 +19,9 @@ replicas: 3
 # The pods that have left the cluster through `ringwood cluster leave`. An upgrade refuses to remove
 # any other pod, because it may hold data.
 decommissioned: []
+# An admission policy with which the API server also refuses that for `helm rollback`, `kubectl scale`
+# and other tools. Switch it off only if you may not create objects outside your namespace.
+scaleDownGuard: true
 
 persistence:
   # Kubernetes cannot change these two values of an existing StatefulSet.
@@ -120,7 +123,8 @@ podSecurityContext:
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
-# Must exceed the configuration key `grace` (10 s).
+# The time that a node has to stop. It must exceed the configuration key `grace` (10 s).
+# The chart adds the 30 s for which a terminating pod keeps running.
 terminationGracePeriodSeconds: 60
 
 monitoring:

@@ -53,18 +53,49 @@ node.ringwood.internal, and localhost is for `kubectl port-forward`.
 {{ .Values.tls.existingSecret | default (print (include "ringwood.name" .) "-tls") }}
 {{- end -}}
 
-{{/* The number of pods. An upgrade keeps the pods that the autoscaler has added. */}}
-{{- define "ringwood.replicas" -}}
-{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ringwood.name" .) -}}
-{{- $running := dig "spec" "replicas" 0 $set | int -}}
-{{- $wanted := int .Values.replicas -}}
-{{- if .Values.autoscaling.enabled -}}
-{{- $wanted = max $wanted $running | int -}}
+{{/*
+Takes the root context and the values that avoid generated secrets. Fails if the templates cannot
+read the cluster. They would then replace the secrets of a running release with new ones.
+*/}}
+{{- define "ringwood.requireCluster" -}}
+{{- /* With a connection, even an empty list is an object with fields. */ -}}
+{{- if not (lookup "v1" "PersistentVolumeClaim" (first .).Release.Namespace "") -}}
+{{- fail (printf "the chart cannot read the cluster, so each rendering would generate other secrets, and the nodes would reject each other and their clients. With `helm template` or Argo CD, set %s. For a preview, use --dry-run=server" (last .)) -}}
 {{- end -}}
-{{- range untilStep $wanted $running 1 -}}
+{{- end -}}
+
+{{/*
+The number of pods that may hold data. The volumes give it while there is no StatefulSet, as after
+`helm uninstall`, and while the StatefulSet is scaled to zero.
+*/}}
+{{- define "ringwood.existingPods" -}}
+{{- $name := include "ringwood.name" . -}}
+{{- $count := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int -}}
+{{- if not $count -}}
+{{- range lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" | dig "items" list -}}
+{{- $ordinal := trimPrefix (print "data-" $name "-") .metadata.name -}}
+{{- if and (ne $ordinal .metadata.name) (regexMatch "^[0-9]+$" $ordinal) -}}
+{{- $count = add1 (atoi $ordinal) | max $count -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $count -}}
+{{- end -}}
+
+{{/*
+The number of pods. With autoscaling, an upgrade keeps the existing number, and the autoscaler raises
+it to `replicas`. Helm 4 refuses to change a field that the autoscaler has written.
+*/}}
+{{- define "ringwood.replicas" -}}
+{{- $existing := include "ringwood.existingPods" . | int -}}
+{{- $wanted := int .Values.replicas -}}
+{{- if and .Values.autoscaling.enabled $existing -}}
+{{- $wanted = $existing -}}
+{{- end -}}
+{{- range untilStep $wanted $existing 1 -}}
 {{- $pod := printf "%s-%d" (include "ringwood.name" $) . -}}
 {{- if not (has $pod $.Values.decommissioned) -}}
-{{- fail (printf "replicas=%d would remove %s, which may hold data. Run `ringwood cluster leave %s --wait`, then add the pod to the value `decommissioned`" $wanted $pod $pod) -}}
+{{- fail (printf "replicas=%d would remove %s, which may hold data. To keep the pods, set replicas=%d. To remove this one, run `ringwood cluster leave %s --wait`, then add it to the value `decommissioned`" $wanted $pod $existing $pod) -}}
 {{- end -}}
 {{- end -}}
 {{- $wanted -}}

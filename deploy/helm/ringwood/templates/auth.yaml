@@ -1,4 +1,5 @@
 {{- if not .Values.auth.existingSecret }}
+{{- include "ringwood.requireCluster" (list . "auth.existingSecret") }}
 {{- $name := include "ringwood.authSecret" . }}
 {{- $kept := lookup "v1" "Secret" .Release.Namespace $name | dig "data" dict }}
 # Generated once. A new peer secret would reach the nodes at different times, and separate them.

@@ -10,7 +10,8 @@ spec:
     kind: StatefulSet
     name: {{ include "ringwood.name" . }}
   minReplicas: {{ .Values.replicas }}
-  maxReplicas: {{ .Values.autoscaling.maxReplicas }}
+  # An autoscaler removes the pods above its maximum, even if scaling down is disabled.
+  maxReplicas: {{ max .Values.autoscaling.maxReplicas .Values.replicas (include "ringwood.replicas" .) }}
   metrics:
     - type: Pods
       pods:

@@ -5,17 +5,35 @@
 {{- with .Values.encryption.existingSecret }}{{ $_ := set $secrets "encryption" . }}{{ end -}}
 {{- with .Values.encryption.backupSecret }}{{ $_ := set $secrets "backup" . }}{{ end -}}
 {{- with .Values.tls.clientCaSecret }}{{ $_ := set $secrets "client-ca" . }}{{ end -}}
+{{- $replicas := include "ringwood.replicas" . | int -}}
+{{- $scaleDownFrom := $replicas -}}
+{{- range .Values.decommissioned -}}
+{{- if has (printf "%s-%d" $name $scaleDownFrom) $.Values.decommissioned }}{{ $scaleDownFrom = add1 $scaleDownFrom }}{{ end -}}
+{{- end -}}
+{{- $pauseSeconds := 30 -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "ringwood.labels" . | nindent 4 }}
+  {{- if gt $scaleDownFrom $replicas }}
+  annotations:
+    # The admission policy permits a reduction from this number of pods, because the pods beyond
+    # `replicas` have left the cluster.
+    ringwood/scale-down-from: {{ quote $scaleDownFrom }}
+    {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+    # The permission holds only for this generation. A later rollback to this revision may meet new
+    # nodes with the same names.
+    ringwood/scale-down-generation: {{ .metadata.generation | int | quote }}
+    {{- end }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-peers
-  replicas: {{ include "ringwood.replicas" . }}
+  replicas: {{ $replicas }}
   # No pod is ready before the pods have found each other. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  # Gives clients and leaders time to return to a restarted node before an update stops the next one.
+  # Halts an update if a new pod fails soon after it became ready. Some releases of Kubernetes ignore
+  # this field with the policy Parallel, so the pause between two nodes comes from the preStop hook.
   minReadySeconds: 30
   selector:
     matchLabels: {{- include "ringwood.selector" . | nindent 6 }}
@@ -29,7 +47,7 @@ spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds $pauseSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
       {{- if $value }}
@@ -107,6 +125,11 @@ spec:
             httpGet: {path: {{ .Values.readinessPath | default "/syncz" }}, port: client, scheme: {{ upper $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
+          # Gives clients and leaders time to return to the node that restarted before this one.
+          # Meanwhile the Service sends no new connections to this pod.
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ $pauseSeconds }}}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false

@@ -20,6 +20,7 @@ spec:
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256}
 {{- else }}
+{{- include "ringwood.requireCluster" (list . "tls.existingSecret or tls.issuerRef") }}
 {{- $ca := "" }}
 {{- with (lookup "v1" "Secret" .Release.Namespace (print $name "-ca")).data }}
 {{- $ca = buildCustomCert (get . "tls.crt") (get . "tls.key") }}
