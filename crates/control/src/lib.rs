@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`topology`] | The cluster metadata, the commands that change it, and replica placement |
 //! | [`proposals`] | The commands that a node has proposed, and their retries |
+//! | [`protections`] | The security measures that a cluster demands of its members |
 //! | [`bootstrap`] | The election of the node that founds a cluster |
 //! | [`region`] | The id of a region |
 //! | [`tuning`] | The timing of the failure detector, which is a cluster setting |
@@ -23,6 +24,7 @@ pub mod bootstrap;
 pub mod injection;
 mod node_info;
 pub mod proposals;
+pub mod protections;
 pub mod region;
 pub mod topology;
 pub mod tuning;

@@ -74,6 +74,12 @@ impl<P> Proposals<P> {
         self.open.values().any(|one| one.command == *command)
     }
 
+    /// Returns the purpose of a command that is in flight.
+    #[must_use]
+    pub fn purpose(&self, id: CommandId) -> Option<&P> {
+        self.open.get(&id).map(|one| &one.purpose)
+    }
+
     /// Returns the commands to submit now, and starts the timeout of each attempt.
     pub fn take_due(&mut self, now: Time) -> Vec<Request> {
         let due = self.open.iter_mut().filter(|(_, one)| one.due <= now);

@@ -11,6 +11,7 @@
 //! | Runs on | Component | Job |
 //! |---|---|---|
 //! | every node | `registration`, `rollback_check` | registers this boot; detects a stale directory |
+//! | every node | `registration::protections` | refuses to serve without the protections that the cluster demands |
 //! | a sole voter | `sole_voter` | isolates peers that may belong to a later history |
 //! | every node | `clock_skew` | compares this node's clock with those of its peers |
 //! | every node | `view_publisher` | passes the committed topology to the data path |
@@ -94,6 +95,7 @@ use moves::{Moves, Pacer};
 use outbox::{PendingRpc, Purpose, StatusPurpose};
 use reconciler::Reconciler;
 use registration::Registration;
+use registration::protections::ProtectionGate;
 use view_publisher::ViewPublisher;
 
 /// The interval of the periodic work.
@@ -104,6 +106,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub struct Cluster {
     cx: Context,
     registration: Registration,
+    protections: ProtectionGate,
     clock_skew: ClockSkew,
     view_publisher: ViewPublisher,
     moves: Moves,
@@ -261,6 +264,7 @@ impl Cluster {
     }
 
     fn tick(&mut self, now: Time) {
+        self.enforce_protections(now);
         let cx = &mut self.cx;
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
@@ -318,6 +322,11 @@ impl Cluster {
 
     /// Submits a proposal, or refuses it here if a member might be unable to decode it.
     fn submit(&mut self, now: Time, request: Request) {
+        let purpose = self.cx.outbox.proposals.purpose(request.id);
+        // INVARIANT protections-2: an anonymous client of this node must not change the cluster.
+        if matches!(purpose, Some(Purpose::Client(_))) && !self.protections.is_open() {
+            return self.cx.outbox.proposals.retry(now, request.id);
+        }
         let check = |topology: &Topology| topology.check_supported(&request.command).err();
         match self.topology().and_then(check) {
             Some(refused) => self.on_committed(now, request.id, Err(refused)),
@@ -439,10 +448,17 @@ impl Cluster {
         cx.health.detector.handle(now, members);
         cx.outbox.push(Effect::Addresses);
         FeatureGate::on_topology(cx);
+        self.enforce_protections(now);
+        let cx = &mut self.cx;
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
         self.view_publisher.stage(cx);
         self.visit_partitions(now);
+    }
+
+    fn enforce_protections(&mut self, now: Time) {
+        let (boot_id, is_leader) = (self.registration.boot_ids().current(), self.is_leader());
+        (self.protections).tick(&mut self.cx, now, boot_id, is_leader);
     }
 
     /// Publishes a changed topology and advances the moves, either at once or when the pacer allows.
@@ -456,6 +472,9 @@ impl Cluster {
     /// INVARIANT cluster-2, clocks-1: the data path gets no view, and so serves nothing, until this
     /// boot is registered and the clock has been compared with the peers' clocks.
     fn publish_view(&mut self) {
+        if !self.protections.is_open() {
+            return;
+        }
         if self.registration.is_registered() && self.clock_skew.is_measured() {
             self.view_publisher.publish(&mut self.cx);
         } else if self.clock_skew.is_measured() {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use ringwood_control::protections::Protections;
 use ringwood_control::topology::Release;
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
 use ringwood_types::{PartitionCount, RecordHead, Ring};
@@ -85,6 +86,9 @@ pub struct NodeConfig {
     pub partitions: Option<PartitionCount>,
     /// The cluster that a new store joins. With `None`, a new store draws its own parameters.
     pub joins: Option<ClusterParams>,
+    /// The protections with which the program runs this node. The node refuses to start without one that
+    /// its store or its cluster demands. Default: none.
+    pub protections: Protections,
     /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A store
     /// or cluster that this release has created is not held.
     pub hold_upgrade: bool,
@@ -152,6 +156,7 @@ impl NodeConfig {
             trash_period: Duration::from_secs(24 * 3600),
             partitions: None,
             joins: None,
+            protections: Protections::NONE,
             hold_upgrade: false,
             key_index: KeyIndexMode::Auto,
             previous_release: Release::before(env!("CARGO_PKG_VERSION")),

@@ -7,6 +7,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringwood_control::protections::Unprotected;
 use ringwood_control::topology::{Feature, Refused, TokenRefusal};
 use ringwood_lsm as lsm;
 use ringwood_protocol::intents::OwnerlessFailure;
@@ -586,6 +587,10 @@ pub enum OpenError {
         /// The cause.
         why: String,
     },
+
+    /// The node lacks protections that its store or its cluster demands.
+    #[error(transparent)]
+    Unprotected(#[from] Unprotected),
 
     /// An option has an invalid value.
     #[error("option {option}: {why}")]

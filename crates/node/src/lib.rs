@@ -101,6 +101,7 @@ pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use node::trash::TrashSpace;
 pub use request::changes;
+pub use ringwood_control::protections::{Protection, Protections};
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::ReplicaAcks;

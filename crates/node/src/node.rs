@@ -62,6 +62,7 @@ use hot_cache::HotCache;
 use idle::IdleTracker;
 use intent_state::IntentState;
 use read_rounds::ReadRounds;
+use registers::protections::LocalProtections;
 use replica_latency::ReplicaLatencies;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
@@ -133,6 +134,7 @@ pub(crate) struct NodeInner {
     /// The peer protocol of `view`, or `u32::MAX` without a view. It is cheaper to load than the view.
     view_protocol: AtomicU32,
     pub(crate) upgrade_hold: UpgradeHold,
+    pub(crate) protections: LocalProtections,
     /// Serialises changes of `view`.
     view_lock: Mutex<()>,
     /// Whether this node is the sole replica of every partition. Requests then skip the view.

@@ -139,6 +139,8 @@ kinds! {
     201 SpaceReport, Background, since 17: "Its used and free space, and the sizes of its partitions and shards.";
     210 CatchUpRequest => CatchUpReport, Requests, since 17: "A request for the replicas that a node knows to be behind.";
     211 CatchUpReport, Requests, since 17: "The peers that lack its hints, the snapshots that it receives, and whether it is stopping.";
+    212 DemandsRequest => DemandsReport, Requests, since 18: "A starting node asks a member for the protections that the cluster demands.";
+    213 DemandsReport, Requests, since 18: "The demanded protections that the member knows.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -416,6 +418,8 @@ mod tests {
         201 SpaceReport Background 17
         210 CatchUpRequest Requests 17
         211 CatchUpReport Requests 17
+        212 DemandsRequest Requests 18
+        213 DemandsReport Requests 18
     ";
 
     #[test]

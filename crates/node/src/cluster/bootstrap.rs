@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use ringwood_control::NodeInfo;
 use ringwood_control::proposals::Proposals;
 use ringwood_control::topology::{
-    Command, CommandId, Generation, NewNode, NodeRole, Request, Settings, Topology,
+    BASELINE_PROTOCOL, Command, CommandId, Generation, NewNode, NodeRole, NodeState, Request,
+    Settings, Topology,
 };
 use ringwood_lsm::{Batch, Durability, Keyspace};
 use ringwood_protocol::Time;
@@ -29,6 +30,7 @@ use super::outbox::Outbox;
 use super::peers::Peers;
 use super::reconciler::Reconciler;
 use super::registration::Registration;
+use super::registration::protections::ProtectionGate;
 use super::rollback_check::RollbackCheck;
 use super::sole_voter::SoleVoter;
 use super::view_publisher::ViewPublisher;
@@ -77,7 +79,19 @@ impl Cluster {
             outcome.is_ok(),
             "one replica is a valid setting: {outcome:?}"
         );
-        topology
+        node.with_own_demands(topology, 0)
+    }
+
+    /// Returns the peer addresses of the other members, as far as the store of `node` knows them. Call this
+    /// before [`Self::open`].
+    ///
+    /// # Errors
+    /// [`OpenError::DamagedSystemRecord`], or a failed read.
+    pub fn stored_peer_addresses(node: &Node) -> Result<Vec<String>, OpenError> {
+        let topology = Metadata::replay(node.shared.store.system().clone())?;
+        let peers = (topology.iter().flat_map(Topology::nodes))
+            .filter(|one| one.id != node.identity().node && one.state != NodeState::Removed);
+        Ok(peers.map(|one| one.peer_address.clone()).collect())
     }
 
     /// Draws the parameters of the cluster that `founder` is about to [found](Self::found).
@@ -154,6 +168,9 @@ impl Cluster {
         if let Some(value) = system.get(&register_key(EtcdRevisions::REGISTER))? {
             first = first.with_register(EtcdRevisions::REGISTER, &value);
         }
+        if first.protocol() > BASELINE_PROTOCOL {
+            first = node.with_own_demands(first, boot_id);
+        }
         Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
     }
 
@@ -163,8 +180,8 @@ impl Cluster {
     /// created from a join response ([`ClusterParams`]).
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], the errors of
-    /// [`Self::create`], or a failed synced write.
+    /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], [`OpenError::Unprotected`],
+    /// the errors of [`Self::create`], or a failed synced write.
     pub fn open(node: &Node, info: NodeInfo, now: Time) -> Result<Self, OpenError> {
         node.load_past_damage(move || Self::load(node, info.clone(), now))
     }
@@ -174,6 +191,7 @@ impl Cluster {
         let random = &*node.shared.random;
         let me = node.identity().node;
         check_no_lost_entries(system)?;
+        node.open_member_protections()?;
         let bootstrap = BootstrapState::load(system)?;
         if !has_log(system)? {
             match &bootstrap {
@@ -214,6 +232,7 @@ impl Cluster {
                 outbox: Outbox::new(node.clone(), Proposals::new(me, generation)),
             },
             registration: Registration::new(boot_ids, check, sole_voter, is_member),
+            protections: ProtectionGate::new(node),
             clock_skew: ClockSkew::new(now),
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),

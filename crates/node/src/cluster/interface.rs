@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use ringwood_control::protections::Unprotected;
 use ringwood_control::topology::placement::Goal;
 use ringwood_control::topology::{
     Command, Doubt, Namespace, NodeRole, Outcome, Plan, Space, SpaceReport, Topology,
@@ -372,6 +373,8 @@ pub enum StopReason {
     },
     /// The node was started with another region than the one in which it joined.
     RegionChanged,
+    /// The node lacks protections that its cluster demands.
+    Unprotected(Unprotected),
     /// The control plane failed because of a bug or a disk error.
     Broken,
 }
@@ -407,6 +410,7 @@ impl fmt::Display for StopReason {
                  region, take the node out with `ringwood cluster leave` and join it again with an \
                  empty data directory",
             ),
+            Self::Unprotected(refusal) => fmt::Display::fmt(refusal, f),
             Self::Broken => f.write_str(
                 "this node's control plane failed because of a bug or a disk error; see the log \
                  for the cause",

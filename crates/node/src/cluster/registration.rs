@@ -14,6 +14,7 @@
 //! A *sole voter*, the only voting member of the metadata group, commits step 2 by itself. It
 //! therefore isolates each peer that has not responded to the check, until it has (`sole_voter`).
 
+pub(super) mod protections;
 mod region;
 
 use std::time::Duration;

@@ -25,6 +25,7 @@ use super::hot_cache::HotCache;
 use super::idle::IdleTracker;
 use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
+use super::registers::protections::LocalProtections;
 use super::replica_latency::ReplicaLatencies;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
@@ -172,6 +173,7 @@ impl Node {
         let key_indexes = KeyIndexes::open(&db, config.key_index, elsewhere, index_rows)?;
         let catalog = Catalog::load(&system)?;
         let trash = LocalTrash::load(&system)?;
+        let protections = LocalProtections::load(&system, config.protections)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
         let has_shards = (catalog.list().iter()).any(|one| one.policy().is_strong());
@@ -205,6 +207,7 @@ impl Node {
                 active_members: Default::default(),
                 view_protocol: AtomicU32::new(u32::MAX),
                 upgrade_hold: UpgradeHold::new(config.hold_upgrade, config.previous_release),
+                protections,
                 view_lock: Mutex::default(),
                 catalog,
                 tokens,
@@ -230,6 +233,9 @@ impl Node {
                 random: config.engine.random,
             }),
         };
+        if is_standalone {
+            node.open_standalone_protections()?;
+        }
         node.open_upgrade_hold()?;
         // A node must start on a full disk. Earlier releases cannot decode the record of a shard with
         // unflushed state, so they never serve such state, whatever the node format.

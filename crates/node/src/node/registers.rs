@@ -7,6 +7,8 @@
 //! "register/" name → value
 //! ```
 
+pub(crate) mod protections;
+
 use ringwood_lsm::{Batch, Durability};
 
 use super::Node;

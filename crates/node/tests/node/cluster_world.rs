@@ -14,7 +14,7 @@ use ringwood_node::cluster::runner::{
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams,
     JoinRequest, JoinResponse, Node, NodeConfig, NodeInfo, Payload, PeerReply, PeerRequest,
-    ProposeRequest, ProposeResponse, ReplicaExecution, ReplicaRecord, ReplicaRequest,
+    ProposeRequest, ProposeResponse, Protections, ReplicaExecution, ReplicaRecord, ReplicaRequest,
     ReplicaStatus, StableClocks, StopReason,
 };
 use ringwood_protocol::Time;
@@ -80,6 +80,8 @@ pub(crate) struct World {
     pub(crate) outdated: BTreeSet<usize>,
     /// The machines that are configured to hold upgrades.
     pub(crate) holding: BTreeSet<usize>,
+    /// The protections with which machines start. The default is none.
+    pub(crate) protections: BTreeMap<usize, Protections>,
     /// The machines that start as coordinators.
     pub(crate) coordinators: BTreeSet<usize>,
     /// The regions with which machines start.
@@ -125,6 +127,7 @@ impl World {
             partitions,
             outdated: BTreeSet::new(),
             holding: BTreeSet::new(),
+            protections: BTreeMap::new(),
             coordinators: BTreeSet::new(),
             regions: BTreeMap::new(),
         };
@@ -147,6 +150,7 @@ impl World {
     pub(crate) fn config(&self, at: usize) -> NodeConfig {
         let mut config = NodeConfig::new("store");
         config.hold_upgrade = self.holding.contains(&at);
+        config.protections = self.protections.get(&at).copied().unwrap_or_default();
         let machine = &self.machines[at];
         config.engine.disk = Arc::new(machine.disk.clone());
         config.engine.clock = Arc::<ManualClock>::clone(&machine.clock);

@@ -6,6 +6,7 @@ mod departures;
 mod empty_disks;
 mod feature_gate;
 mod maintenance;
+mod protections;
 mod regions;
 mod sole_voter;
 mod space;
