@@ -7,6 +7,8 @@ use ringwood_api::json::Finding;
 
 use super::Facts;
 
+/// The kind of the finding about undelivered intents.
+pub(super) const WAITING: &str = "intents_waiting";
 /// Tombstone GC that has waited for less than this is not reported. A restart can take as long.
 const GC_DELAY_MAX: Duration = Duration::from_secs(300);
 
@@ -30,7 +32,7 @@ fn undelivered(intents: u64) -> Option<Finding> {
             that has no room. Keep this node's data directory, because it may have the \
             only copy of these writes."
                 .to_owned(),
-        ..Finding::of_kind("intents_waiting")
+        ..Finding::of_kind(WAITING)
     })
 }
 
