@@ -159,6 +159,9 @@ class Node:
 
     def start(self, *flags: str | Path) -> None:
         """Starts the node, and waits until it is ready. It logs errors to our standard error."""
+        if self.peer_port and not any(str(flag).startswith("--join") for flag in flags):
+            # This fails if the node has a store, or if its release founds a cluster without it.
+            subprocess.run([self.binary, "init", self.data], capture_output=True, check=False)
         command = self.command(*flags, "--output", "json", "--set", "log.filter=error")
         self.process = Process(command, is_piped=True)
         try:

@@ -108,6 +108,7 @@ impl Cluster {
                     launch.make_member(&name, peers[at], &peers[..at.min(1)]);
                 }
                 launch.add_flags(flags);
+                launch.init_if_founder()?;
                 self.nodes.push(launch.spawn()?);
                 self.launches.push(launch);
                 return Ok(());

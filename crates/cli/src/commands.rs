@@ -5,6 +5,7 @@
 //! | Modules | Purpose |
 //! |---|---|
 //! | `serve`, `demo` | Run one node, or a cluster of local processes |
+//! | `init` | Let a node found a cluster alone |
 //! | `namespaces` | Create, change and drop namespaces |
 //! | `mirror` | Copy a namespace to another one |
 //! | `lock` | Run another program while holding a lock |
@@ -31,6 +32,7 @@ pub(crate) mod debug;
 pub(crate) mod demo;
 pub(crate) mod encryption;
 pub(crate) mod health;
+pub(crate) mod init;
 pub(crate) mod lock;
 pub(crate) mod man_pages;
 pub(crate) mod mirror;

@@ -5,6 +5,7 @@
 //!
 //! - `config`: the server configuration and the client's target;
 //! - `help`: arranges `--help`;
+//! - `namespace_scope`: refuses a command that would act beyond the selected namespace;
 //! - `advice`: restates a server's error in terms of the command line that caused it.
 //!
 //! A release build does not optimise this crate. Code that runs for each key or request belongs in
@@ -19,7 +20,9 @@ mod command_row;
 mod commands;
 mod config;
 mod help;
+mod namespace_scope;
 mod owner_guard;
+mod permissions;
 #[cfg(test)]
 mod reference;
 
@@ -120,6 +123,7 @@ command_table! { |target, output|
     }
     "Cluster" {
         "cluster" Cluster(cluster::Cluster, subcommand).run(&target.client()?, output);
+        "init" Init(commands::init::Init).run(output), is_shell_only;
     }
     "Namespaces and data" {
         "namespace" Namespace(namespaces::Namespace, subcommand).run(&target.client()?, output);
@@ -206,7 +210,8 @@ fn main() -> ExitCode {
         output::set_quiet();
     }
     let (command, target) = (arguments.command, arguments.target);
-    let outcome = command.run(&target, format).unwrap_or_else(|error| {
+    let result = namespace_scope::check(&matches).and_then(|()| command.run(&target, format));
+    let outcome = result.unwrap_or_else(|error| {
         let error = advice::explain(error, &target, &matches, ROWS);
         output::error(format, &error);
         outcome_of(&error)

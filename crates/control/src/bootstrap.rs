@@ -17,11 +17,17 @@
 //! there are fewer than twice the expected number of nodes. Decision 68 has the reasons and limits.
 //! Only nodes that agree on the expected number and on the number of partitions count each other.
 //!
+//! A *first node* has no seeds, so it cannot tell its first start from a start after the loss of its
+//! disk. It waits for evidence. A call from a member shows that a cluster exists. An empty node that
+//! keeps asking to join shows that none does, and the first node then founds one (decision 239).
+//!
 //! # Invariants
 //! - `bootstrap-1`: a disk's vote counts towards at most one cluster. A second cluster is therefore
 //!   founded only if every node that the two quorums share has lost its disk in between.
 //! - `bootstrap-2`: a node that has reached a member of a cluster neither votes nor founds.
 //! - `bootstrap-3`: a node reports only a record that is durable.
+//! - `bootstrap-4`: a first node founds a cluster only after another empty node has asked to join
+//!   for the listening time, during which no member has called.
 
 mod election;
 #[cfg(feature = "plant")]

@@ -8,10 +8,14 @@
 //! 2. The faults stop, and all machines must become members of one cluster.
 //! 3. All machines but one lose their disks at once, and must join that cluster again.
 //!
-//! A founded cluster is only a number here. `foundings` checks each founding.
+//! A founded cluster is only a number here. `foundings` checks each founding. `first_node` simulates
+//! a cluster whose founder has no seeds.
 
+mod first_node;
 mod foundings;
 mod machine;
+
+use std::time::Duration;
 
 #[cfg(feature = "plant")]
 use ringwood_control::bootstrap::injected_bugs::Plant;
@@ -22,6 +26,8 @@ use ringwood_protocol::Time;
 use crate::queue::{MILLI, Moment, Queue, SECOND};
 use foundings::Foundings;
 use machine::{Machine, Process};
+
+pub use first_node::FirstNodeWorld;
 
 /// The time after which a round ends without its missing answers.
 const ROUND_TIMEOUT: Moment = 200 * MILLI;
@@ -223,9 +229,11 @@ impl BootstrapWorld {
 
     fn start(&mut self, at: usize) {
         let expect = u32::try_from(self.expect).expect("there are few machines");
-        let Some(election) = self.machines[at].start(expect, &self.random) else {
+        let Some((node, record)) = self.machines[at].start(&self.random) else {
             return;
         };
+        // Safety must not depend on listening here, and few processes would live long enough.
+        let election = Election::new(node, expect, record).with_listening_time(Duration::ZERO);
         let election = self.plant(election);
         self.machines[at].process = Some(Process::new(election));
         self.proceed(at);

@@ -2,7 +2,7 @@
 
 mod budget;
 
-use ringwood_sim::bootstrap::BootstrapWorld;
+use ringwood_sim::bootstrap::{BootstrapWorld, FirstNodeWorld};
 
 #[test]
 #[ignore = "slow"]
@@ -37,5 +37,31 @@ fn injected_bugs_are_detected() {
         let seed = seed.unwrap_or_else(|| panic!("{bug:?} was not detected"));
         println!("{bug:?}: seed {seed}");
         assert_eq!(BootstrapWorld::new(seed).run(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn bootstrap_4_first_node_with_an_empty_disk_rejoins_its_cluster() {
+    for seed in 0..budget::seeds("BOOTSTRAP") {
+        assert_eq!(FirstNodeWorld::new(seed).run(), Ok(()), "seed {seed}");
+    }
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_bugs_of_the_first_node_are_detected() {
+    use ringwood_control::bootstrap::injected_bugs::Plant;
+
+    for bug in [
+        Plant::FirstNodeFoundsAlone,
+        Plant::ListeningSkipped,
+        Plant::CallIgnored,
+    ] {
+        let is_detected = |seed| {
+            let result = FirstNodeWorld::new(seed).with_bug(bug).run();
+            result.is_err_and(|violation| violation.starts_with("bootstrap-4"))
+        };
+        assert!((0..100).any(is_detected), "{bug:?} was not detected");
     }
 }

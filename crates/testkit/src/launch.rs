@@ -80,6 +80,24 @@ impl Launch {
         }
     }
 
+    /// Runs `ringwood init` if the node is an empty member without seeds, so that it founds a cluster
+    /// alone. A release without that command does so anyway, and the exit code is ignored.
+    pub fn init_if_founder(&self) -> Result<()> {
+        let has = |prefixes: [&str; 2]| {
+            let mut words = self.arguments.iter();
+            words.any(|word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
+        };
+        if has(["--peer-listen", "cluster.peer_listen="])
+            && !has(["--join", "cluster.join="])
+            && !self.data_dir.join("CURRENT").exists()
+        {
+            let mut command = Command::new(&self.binary);
+            command.arg("init").arg(&self.data_dir);
+            command.env_clear().envs(&self.environment).output()?;
+        }
+        Ok(())
+    }
+
     /// Starts the process, and does not wait for it. Most callers use a [`Server`](crate::Server).
     pub fn spawn(&self) -> Result<Process> {
         fs::create_dir_all(self.log.parent().context("the log has no directory")?)?;

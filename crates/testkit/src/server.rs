@@ -44,8 +44,9 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a node, and does not wait for it.
+    /// Starts a node, and does not wait for it. An empty member without seeds founds a cluster.
     pub fn spawn(launch: Launch) -> Result<Self> {
+        launch.init_if_founder()?;
         Ok(Self {
             url: format!("http://{}", launch.listen),
             log_offset: log_len(&launch),

@@ -20,7 +20,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_cli_core::outcome::{Outcome, UsageError, unreadable};
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_cli_core::{interrupt, memory};
+use ringwood_cli_core::{interrupt, memory, privacy};
 use ringwood_node::{Cluster, DEFAULT_NAMESPACE, Mode, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, RoleListener, ServerConfig};
 use ringwood_service::audit::AuditLog;
@@ -140,6 +140,7 @@ fn serve(
     hints: bool,
 ) -> Result<Outcome> {
     let started = Instant::now();
+    privacy::limit_new_files_to_group();
     memory::configure(config.node.engine.memory_budget);
     ringwood_service::data::redis::WORKING_MEMORY.set_capacity(config.command_bytes);
     if config.has_direct_reads {
@@ -194,6 +195,9 @@ fn serve(
     let node = runtime.block_on(async {
         tokio::pin!(stop);
         let is_new = !has_store(&data_dir)?;
+        if let Some(warning) = crate::permissions::close_data_dir(&data_dir) {
+            tracing::warn!("{warning}");
+        }
         if let Some(address) = (config.member.as_ref()).and_then(|one| one.advertise.as_deref()) {
             config.server.allow_advertised(address);
         }
@@ -255,15 +259,11 @@ fn serve(
             systemd.ready();
             announce(format, hints, schemes, addresses, &data_dir, started)?;
             if let Some(address) = founds {
-                // A founder restarted with an empty disk would silently create a second, empty
-                // cluster.
                 output::info(
                     format,
                     format_args!(
                         "This node has created a new cluster. Other nodes can join it with --join \
-                         {address}.\nIf the node lost its disk and should rejoin an existing \
-                         cluster, stop it, empty the data directory, and start it with --join and \
-                         the address of a member."
+                         {address}."
                     ),
                 );
             }
@@ -350,7 +350,7 @@ async fn open_behind(
 ) -> Result<Result<Option<(Node, Option<Joining>)>>, BindError> {
     let clients = listener.address();
     let opening = open(config.clone(), member.cloned(), clients, is_new, &mut stop);
-    let opened = match member.is_some_and(|member| !member.join.is_empty()) {
+    let opened = match member.is_some_and(|member| is_new || !member.join.is_empty()) {
         true => listener.answer_probes_during(opening).await?,
         false => opening.await,
     };
@@ -444,7 +444,7 @@ fn refuse_member(node: &Node) -> Result<()> {
 ///
 /// # Errors
 /// A [`UsageError`] if it contains only unrelated files, which must not be mixed with a store.
-fn has_store(data_dir: &Path) -> Result<bool> {
+pub(super) fn has_store(data_dir: &Path) -> Result<bool> {
     let entries = match std::fs::read_dir(data_dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -1,6 +1,7 @@
 //! Nodes with identical flags found one cluster, and nodes with empty disks join it.
 
 mod default_mode;
+mod first_node;
 mod partitions;
 mod roles;
 

@@ -11,6 +11,12 @@ use crate::topology::NewNode;
 
 /// How long a peer counts as present after its last status. Safety does not depend on it.
 const STATUS_LIFETIME: Duration = Duration::from_secs(15);
+/// How long a node listens for the members of an existing cluster before it founds a small one. A
+/// member pauses for at most 2 s between two attempts to connect to a missing peer.
+const LISTENING_TIME: Duration = Duration::from_secs(3);
+/// A quorum of this many nodes founds a cluster without listening first. The loss of so many disks
+/// exceeds what a cluster with the default of three replicas tolerates.
+const QUORUM_WITHOUT_LISTENING: u32 = 3;
 
 /// The result of polling one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,12 +55,15 @@ pub enum Wait {
     Votes,
     /// A cluster exists, and the node must reach one of its members.
     Member,
+    /// A first node waits for an empty node that asks to join, or for a call from a member.
+    Evidence,
 }
 
 /// One node's part in the bootstrap election.
 ///
 /// The caller repeats these steps until the phase is [`Phase::Founding`] or a cluster has admitted
-/// the node. It passes the polls of other nodes to [`Self::on_poll`] at any time.
+/// the node. It passes the polls of other nodes to [`Self::on_poll`] at any time, and reports the
+/// connection attempts of members with [`Self::on_call`].
 ///
 /// 1. Send [`Self::status`] to every address of every seed, and wait for each answer or timeout.
 /// 2. Pass the answers to [`Self::on_round`].
@@ -70,6 +79,15 @@ pub struct Election {
     peers: Vec<(Time, Status)>,
     /// Whether other nodes poll this one. Its voters must be able to find a founder.
     is_seed: bool,
+    /// Whether this is a first node, which has no seeds.
+    is_first: bool,
+    listening_time: Duration,
+    /// The time of the first round.
+    started_at: Option<Time>,
+    /// The time at which a member last tried to connect, unless that is long ago.
+    called_at: Option<Time>,
+    /// The peers in sight that only join, each with the time of its first poll.
+    joiners: Vec<(NodeId, Time)>,
     planted: Planted,
 }
 
@@ -86,8 +104,30 @@ impl Election {
             record,
             peers: Vec::new(),
             is_seed: false,
+            is_first: false,
+            listening_time: LISTENING_TIME,
+            started_at: None,
+            called_at: None,
+            joiners: Vec::new(),
             planted: Planted::default(),
         }
+    }
+
+    /// Like [`Self::new`], for a first node: a node without seeds, which other nodes join.
+    #[must_use]
+    pub fn of_first_node(node: NewNode, record: Record) -> Self {
+        Self {
+            is_first: true,
+            ..Self::new(node, 1, record)
+        }
+    }
+
+    /// Sets how long the node listens for members before it founds a cluster of one or two nodes.
+    /// The default is 3 s.
+    #[must_use]
+    pub const fn with_listening_time(mut self, time: Duration) -> Self {
+        self.listening_time = time;
+        self
     }
 
     /// Sets the number of partitions of the cluster to be founded, in place of the default.
@@ -126,14 +166,27 @@ impl Election {
     /// Handles a poll from an authenticated node, and returns the response.
     pub fn on_poll(&mut self, now: Time, from: Status) -> Status {
         self.is_seed = true;
+        let id = from.node.id;
+        if from.expect == 0 && !self.joiners.iter().any(|(known, _)| *known == id) {
+            self.joiners.push((id, now));
+        }
         self.observe(now, from);
         self.status()
+    }
+
+    /// Records that a member of a cluster has tried to connect. Such a call is not authenticated,
+    /// so it only delays a founding. The caller must poll that member and pass on its answer.
+    pub fn on_call(&mut self, now: Time) {
+        if !self.planted.has(Plant::CallIgnored) {
+            self.called_at = Some(now);
+        }
     }
 
     /// Handles the answers of a complete round. Returns the next record, if it has changed.
     #[must_use]
     pub fn on_round(&mut self, now: Time, seeds: &[Seed]) -> Option<Record> {
-        (self.peers).retain(|(at, _)| now.since(*at) < STATUS_LIFETIME);
+        self.forget_silent_peers(now);
+        let listened = now.since(*self.started_at.get_or_insert(now));
         let mut has_member = false;
         for answer in seeds.iter().flat_map(|seed| seed.v4.iter().chain(&seed.v6)) {
             match answer {
@@ -149,6 +202,14 @@ impl Election {
             // INVARIANT bootstrap-2
             _ if has_member => next.phase = Phase::Joining {},
             _ if self.expect == 0 || self.has_heard_of_cluster() => {}
+            Phase::Undecided {} if self.is_first => {
+                if self.has_patient_joiner() {
+                    next.phase = Phase::Founding { voters: Vec::new() };
+                }
+            }
+            // The vote was cast before a restart with other settings, and is still binding.
+            Phase::Voted { .. } if self.is_first => {}
+            _ if self.expect < QUORUM_WITHOUT_LISTENING && listened < self.listening_time => {}
             Phase::Undecided {} => next.phase = self.vote(seeds),
             Phase::Voted { candidate, .. } if candidate == self.node.id => {
                 self.campaign(seeds, &mut next);
@@ -174,6 +235,7 @@ impl Election {
         match self.record.phase {
             Phase::Joining {} => Wait::Member,
             _ if self.expect == 0 || self.has_heard_of_cluster() => Wait::Member,
+            _ if self.is_first => Wait::Evidence,
             Phase::Voted { candidate, .. }
                 if candidate != self.node.id && self.peer(candidate).is_none() =>
             {
@@ -183,6 +245,28 @@ impl Election {
             _ if self.are_enough(&present) => Wait::Seeds,
             _ => Wait::Nodes(present.len() + 1),
         }
+    }
+
+    fn forget_silent_peers(&mut self, now: Time) {
+        let is_recent = |at: &Time| now.since(*at) < STATUS_LIFETIME;
+        self.called_at = self.called_at.filter(is_recent);
+        self.peers.retain(|(at, _)| is_recent(at));
+        let peers = &self.peers;
+        (self.joiners).retain(|(id, _)| peers.iter().any(|(_, peer)| peer.node.id == *id));
+    }
+
+    /// INVARIANT bootstrap-4: returns whether an empty node has asked to join for the listening
+    /// time. One poll proves nothing, because that node may find a member through another seed.
+    fn has_patient_joiner(&self) -> bool {
+        let required = match self.planted.has(Plant::ListeningSkipped) {
+            true => Duration::ZERO,
+            false => self.listening_time,
+        };
+        let is_patient = |&(id, first): &(NodeId, Time)| {
+            let mut peers = self.peers.iter();
+            peers.any(|(last, peer)| peer.node.id == id && last.since(first) >= required)
+        };
+        self.joiners.iter().any(is_patient) || self.planted.has(Plant::FirstNodeFoundsAlone)
     }
 
     /// Records a status. It replaces any other with the same id, name or address, because a
@@ -257,11 +341,12 @@ impl Election {
         u32::try_from(others.len() + 1).is_ok_and(|count| count >= self.expect)
     }
 
-    /// Returns whether a peer in sight knows of a cluster. This is not stored, so that the node is
-    /// free again if an operator empties that peer's disk.
+    /// Returns whether a member has called, or a peer in sight knows of a cluster. This is not
+    /// stored, so that the node is free again if an operator empties that peer's disk.
     fn has_heard_of_cluster(&self) -> bool {
         let mut phases = self.peers.iter().map(|(_, peer)| &peer.phase);
-        phases.any(|phase| matches!(phase, Phase::Founding { .. } | Phase::Joining {}))
+        self.called_at.is_some()
+            || phases.any(|phase| matches!(phase, Phase::Founding { .. } | Phase::Joining {}))
     }
 
     fn lowest_candidate(&self) -> Option<&Status> {
@@ -310,6 +395,35 @@ mod tests {
     fn undecided(id: u64, partitions: u32) -> Election {
         Election::new(node(id), 2, Record::new(NodeId::new(id), 0))
             .with_partitions(PartitionCount::new(partitions).unwrap())
+            .with_listening_time(Duration::ZERO)
+    }
+
+    fn second(number: u64) -> Time {
+        Time::ZERO.after(Duration::from_secs(number))
+    }
+
+    #[test]
+    fn bootstrap_4_single_polls_of_several_joiners_do_not_found_a_cluster() {
+        let joiner = |id| Election::new(node(id), 0, Record::new(NodeId::new(id), 0)).status();
+        let mut first = Election::of_first_node(node(1), Record::new(NodeId::new(1), 0));
+        for (time, id, founds) in [(0, 2, false), (5, 3, false), (7, 3, false), (8, 3, true)] {
+            first.on_poll(second(time), joiner(id));
+            assert_eq!(first.on_round(second(time), &[]).is_some(), founds);
+        }
+    }
+
+    #[test]
+    fn quorum_of_one_listens_for_members_before_it_votes() {
+        let v4 = vec![Answer::Own];
+        let seeds = [Seed { v4, v6: vec![] }];
+        for is_called in [false, true] {
+            let mut election = Election::new(node(1), 1, Record::new(NodeId::new(1), 0));
+            assert_eq!(election.on_round(second(0), &seeds), None);
+            if is_called {
+                election.on_call(second(2));
+            }
+            assert_eq!(election.on_round(second(3), &seeds).is_none(), is_called);
+        }
     }
 
     #[test]
@@ -346,7 +460,7 @@ mod tests {
             },
             ..Record::new(candidate, 0)
         };
-        let mut election = Election::new(node(1), 2, record);
+        let mut election = Election::new(node(1), 2, record).with_listening_time(Duration::ZERO);
         let founding = Phase::Founding {
             voters: vec![node(2)],
         };

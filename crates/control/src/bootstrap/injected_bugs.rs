@@ -14,6 +14,12 @@ pub enum Plant {
     WipedNodeCountedTwice,
     /// A candidate never withdraws.
     NoWithdrawal,
+    /// A first node founds a cluster although no other node has asked to join.
+    FirstNodeFoundsAlone,
+    /// A first node founds a cluster at the first request to join, before a member can call.
+    ListeningSkipped,
+    /// A call from a member that cannot be called back does not prevent a founding.
+    CallIgnored,
 }
 
 /// The bug injected into one instance, if any.

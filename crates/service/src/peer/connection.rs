@@ -94,6 +94,9 @@ pub(super) struct Connection {
 /// Decides whether to accept an authenticated peer.
 pub(super) type Admit<'a> = &'a (dyn Fn(&Identity) -> Result<(), Refusal> + Send + Sync);
 
+/// Receives the unauthenticated identity of a peer.
+pub(super) type OnHello<'a> = &'a (dyn Fn(&Identity) + Send + Sync);
+
 /// Connects to `address` (`host:port`) and performs the handshake.
 pub(super) async fn dial(
     address: &str,
@@ -112,7 +115,18 @@ pub(super) async fn perform_handshake(
     first: Option<Message>,
     admit: Admit<'_>,
 ) -> Result<Connection, ConnectionError> {
-    let exchange_handshake = exchange_handshake(stream, handshake, first, admit);
+    perform_observed_handshake(stream, handshake, first, admit, &|_| ()).await
+}
+
+/// Like [`perform_handshake`]. `on_hello` gets the identity that the peer claims, before any proof.
+pub(super) async fn perform_observed_handshake(
+    stream: Stream,
+    handshake: Handshake,
+    first: Option<Message>,
+    admit: Admit<'_>,
+    on_hello: OnHello<'_>,
+) -> Result<Connection, ConnectionError> {
+    let exchange_handshake = exchange_handshake(stream, handshake, first, admit, on_hello);
     timeout(handshake::TIMEOUT, exchange_handshake)
         .await
         .unwrap_or(Err(ConnectionError::HandshakeTimeout))
@@ -183,6 +197,7 @@ async fn exchange_handshake(
     mut handshake: Handshake,
     first: Option<Message>,
     admit: Admit<'_>,
+    on_hello: OnHello<'_>,
 ) -> Result<Connection, ConnectionError> {
     let (read, mut write) = tokio::io::split(stream);
     let mut incoming = Incoming {
@@ -198,6 +213,9 @@ async fn exchange_handshake(
     let peer = loop {
         let frame = incoming.next().await?.ok_or(ConnectionError::Closed)?;
         let kind = Kind::of(&frame.head, Versions::OURS.newest())?;
+        if let Some(Message::Hello(hello)) = Message::read(kind, &frame.payload) {
+            on_hello(&hello.identity);
+        }
         let progress = handshake.handle(kind, &frame.payload);
         match progress {
             Ok(Progress::Send(message)) => send_message(&mut write, &message).await?,

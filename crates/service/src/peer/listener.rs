@@ -64,6 +64,11 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// The reason for the refusal, which is sent to the peer.
     fn admit(&self, peer: &Identity) -> Result<(), Refusal>;
 
+    /// Handles the identity that a connecting peer claims. It is not authenticated. Must not block.
+    fn handle_hello(&self, peer: &Identity) {
+        let _ = peer;
+    }
+
     /// Handles a request and returns the payload of its response. Returns `None`, without having
     /// done anything, if the kind is unsupported or the payload is malformed. The future runs to
     /// completion even if the connection breaks.
@@ -257,7 +262,8 @@ async fn serve_connection<O: RpcHandler>(
     let establish = async {
         let mut stream = socket::accept(stream, config.tls.as_ref()).await?;
         stream.observe(&arrivals);
-        connection::perform_handshake(stream, handshake, None, &admit).await
+        let on_hello = |peer: &Identity| handler.handle_hello(peer);
+        connection::perform_observed_handshake(stream, handshake, None, &admit, &on_hello).await
     };
     let established = tokio::select! {
         established = establish => established,

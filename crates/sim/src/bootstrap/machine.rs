@@ -51,8 +51,8 @@ impl Machine {
         }
     }
 
-    /// Starts the machine if it is stopped. Returns its election unless it is a member.
-    pub(super) fn start(&mut self, expect: u32, random: &SeededRandom) -> Option<Election> {
+    /// Starts the machine if it is stopped. Returns the inputs of its election unless it is a member.
+    pub(super) fn start(&mut self, random: &SeededRandom) -> Option<(NewNode, Record)> {
         if std::mem::replace(&mut self.is_running, true) || self.cluster.is_some() {
             return None;
         }
@@ -68,7 +68,11 @@ impl Machine {
             weight: 100,
             start: record.start,
         };
-        Some(Election::new(node, expect, record))
+        Some((node, record))
+    }
+
+    pub(super) const fn is_running_member(&self) -> bool {
+        self.is_running && self.cluster.is_some()
     }
 
     pub(super) fn stop(&mut self) {

@@ -201,7 +201,10 @@ async fn cut_link_to_the_metadata_leader_is_bypassed_and_named() {
         config.advertise = Some(proxy.address().unwrap().to_string());
         tokio::spawn(proxy.serve());
         drop(free);
-        Whole::with(config, ServerConfig::default()).await
+        let init = |store: &mut NodeConfig| {
+            ringwood_service::runtime::Joining::permit_new_cluster(&store.engine.path).unwrap();
+        };
+        Whole::with_store(config, ServerConfig::default(), init).await
     })
     .await;
     let (leader, follower) = leader_and_follower(&nodes).await;

@@ -16,8 +16,10 @@ mod rebuild;
 mod record_file;
 mod seeds;
 
+use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use futures_util::future::BoxFuture;
 use ringwood_control::bootstrap::{Phase, Record};
 use ringwood_control::topology::{BASELINE_PROTOCOL, NewNode};
 use ringwood_env::{Random, SystemRandom};
+use ringwood_lsm::Options;
 use ringwood_node::{
     Cluster, ClusterInput as Input, ClusterParams, Node, NodeConfig, NodeInfo, StopReason,
 };
@@ -83,13 +86,23 @@ pub struct Joining {
 
 impl Joining {
     /// The files that a node keeps in its data directory before it has a store.
-    pub const FILES: [&str; 4] = record_file::NAMES;
+    pub const FILES: [&str; 6] = record_file::NAMES;
+
+    /// Durably permits a node without seeds to found a cluster alone in `data_dir`. The permission is
+    /// a file in that directory, so it does not outlive the disk.
+    ///
+    /// # Errors
+    /// If the directory or the file cannot be created.
+    pub fn permit_new_cluster(data_dir: &Path) -> io::Result<()> {
+        RecordFile::new(&Options::new(data_dir)).mark_new_cluster()
+    }
 
     /// Binds the peer port. If the node has no store yet (`is_new`), also joins through the seed
     /// nodes, or is elected to found a cluster. `clients` is the address on which the node serves
     /// clients, and `store` is the configuration with which it will be opened.
     ///
-    /// With [`MemberConfig::bootstrap_expect`], this waits for other nodes without a time limit.
+    /// With [`MemberConfig::bootstrap_expect`] or without seeds, this waits for other nodes without a
+    /// time limit, unless [`Self::permit_new_cluster`] was called.
     ///
     /// # Errors
     /// [`JoinError`] if the settings are invalid, the port cannot be bound, or the join fails.
@@ -118,7 +131,9 @@ impl Joining {
             config.name.get_or_insert(former.name);
             seeds.add(former.peers);
         }
-        let discovers = is_new && !seeds.is_empty();
+        // A node without seeds may be a member that has lost its disk. The exception is a node on
+        // port 0, whose new address no member could know.
+        let discovers = is_new && !(seeds.is_empty() && address.port() == 0);
         let _lock = discovers.then(|| file.lock()).transpose()?;
         let mut progress = file.load()?.unwrap_or_else(|| Progress {
             record: Record::new(
@@ -144,15 +159,19 @@ impl Joining {
         };
         if discovers && !progress.is_complete() {
             let peers = joining.peer_config(None, None, 1);
-            let discovery = Discovery::new(me.clone(), expect, store, progress.record, peers);
             let (seeds, file) = (&mut joining.seeds, &joining.file);
+            let discovery =
+                Discovery::new(me.clone(), expect, seeds, store, progress.record, peers);
             progress = discovery.run(&joining.listener, seeds, file).await?;
         }
         // A crash may have left a store without an identity, so this also applies to an old store.
         // A store that has an identity ignores the parameters.
         if let Some(welcome) = progress.welcome {
             joining.params = Some(ClusterParams::of(welcome, me.start));
-        } else if let Phase::Founding { voters } = progress.record.phase {
+        } else if let Phase::Founding { voters } = progress.record.phase
+            // A first node founds its cluster when it opens the store, as a standalone node does.
+            && !(voters.is_empty() && joining.seeds.is_empty())
+        {
             joining.params = Some(Cluster::founding_params(store, &me));
             joining.founders = Some((me, voters));
         }

@@ -33,7 +33,8 @@ pub struct MemberConfig {
     /// member announces its address to them.
     pub join: Vec<String>,
     /// The number of empty nodes that found a cluster together if no seed is a member of one.
-    /// With `None`, the node only joins.
+    /// With `None`, a node with seeds only joins, and an empty node without seeds founds a cluster
+    /// once another empty node asks to join it.
     pub bootstrap_expect: Option<NonZeroU32>,
     /// The node's name: 1 to 63 characters from `a`–`z`, `0`–`9`, `.`, `_` and `-`. `None` derives
     /// a name from the host name if `bootstrap_expect` is set, and otherwise from the node id.

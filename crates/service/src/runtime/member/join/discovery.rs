@@ -2,25 +2,28 @@
 //! sends the join request once a member has responded.
 //!
 //! A node that only joins runs the same loop without voting. Meanwhile the peer port answers the
-//! polls of other new nodes.
+//! polls of other new nodes. It also records the *callers*: the members that try to connect because
+//! a peer of theirs had this address. A node that may found a cluster joins theirs instead.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringwood_control::bootstrap::{Election, PartitionsRequest, Phase, Record, Status, Wait};
+use ringwood_control::bootstrap::{
+    Answer, Election, PartitionsRequest, Phase, Record, Seed, Status, Wait,
+};
 use ringwood_control::topology::{Feature, NewNode, NodeRole, Refused};
 use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig};
 use ringwood_protocol::Time;
 use ringwood_types::{NodeId, PartitionCount};
-use ringwood_wire::handshake::{Identity, Refusal};
+use ringwood_wire::handshake::{self, Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::error::{JOIN_TIMEOUT, JoinError};
 use super::record_file::{Progress, RecordFile};
 use super::seeds::Seeds;
-use crate::peer::{ConnectionError, PeerConfig, PeerListener, RpcHandler, join_call};
+use crate::peer::{ConnectionError, PeerConfig, PeerListener, RpcHandler, join_call, poll_seed};
 
 /// Timeout of one join request.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,12 +32,18 @@ const REDIRECTS_MAX: usize = 3;
 /// The pause between two rounds grows with the time spent waiting, within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The maximum number of callers that are remembered. One that responds is enough.
+const CALLERS_MAX: usize = 8;
 
 /// The state that the discovery loop shares with the peer port.
 pub(super) struct Discovery {
     me: NewNode,
     /// The number of nodes that found a cluster together, or 0 if this node only joins.
     expect: u32,
+    /// Whether this is a first node, which has no seeds.
+    is_first: bool,
+    /// The peer addresses of the callers.
+    callers: Mutex<BTreeSet<String>>,
     /// The configuration of the store, which must suit the cluster's number of partitions.
     store: NodeConfig,
     config: PeerConfig,
@@ -46,15 +55,22 @@ impl Discovery {
     pub(super) fn new(
         me: NewNode,
         expect: u32,
+        seeds: &Seeds,
         store: &NodeConfig,
         record: Record,
         config: PeerConfig,
     ) -> Self {
-        let election = Election::new(me.clone(), expect, record);
+        let is_first = seeds.is_empty();
+        let election = match is_first {
+            true => Election::of_first_node(me.clone(), record),
+            false => Election::new(me.clone(), expect, record),
+        };
         Self {
+            expect: election.status().expect,
             election: Mutex::new(election.with_partitions(store.partitions.unwrap_or_default())),
             me,
-            expect,
+            is_first,
+            callers: Mutex::default(),
             store: store.clone(),
             config,
             started: Instant::now(),
@@ -90,8 +106,21 @@ impl Discovery {
     async fn search(&self, seeds: &mut Seeds, file: &RecordFile) -> Result<Progress, JoinError> {
         let mut last_wait = None;
         loop {
+            if self.is_first && file.has_new_cluster_mark() {
+                let mut record = self.election().record().clone();
+                record.phase = Phase::Founding { voters: Vec::new() };
+                return self.store(file, record, None).await;
+            }
             let status = self.election().status();
-            let round = seeds.poll(&self.config, &status).await;
+            let mut round = seeds.poll(&self.config, &status).await;
+            let mut members = Vec::from_iter(round.members.iter().map(ToString::to_string));
+            if members.is_empty()
+                && let Some(member) = self.poll_callers(seeds, &status).await
+            {
+                let (v4, v6) = (vec![Answer::Member], Vec::new());
+                round.seeds.push(Seed { v4, v6 });
+                members.push(member);
+            }
             let next = self.election().on_round(self.now(), &round.seeds);
             if let Some(record) = next {
                 let progress = self.store(file, record, None).await?;
@@ -101,7 +130,7 @@ impl Discovery {
                     return Ok(progress);
                 }
             }
-            for &member in &round.members {
+            for member in &members {
                 if self.check_partitions(member, seeds).await?
                     && let Some(welcome) = self.request_join(member, seeds).await?
                 {
@@ -112,7 +141,7 @@ impl Discovery {
             let waited = self.started.elapsed();
             if self.expect > 0 {
                 let wait = self.election().wait(&round.seeds);
-                if round.members.is_empty() && last_wait.replace(wait) != Some(wait) {
+                if members.is_empty() && last_wait.replace(wait) != Some(wait) {
                     self.log(wait);
                 }
             } else if let (Some((address, source)), []) = (round.refusal, &round.members[..]) {
@@ -126,20 +155,35 @@ impl Discovery {
         }
     }
 
+    /// Returns the address of a caller that has proved to be a member. A caller that does not
+    /// respond is dropped until it calls again.
+    async fn poll_callers(&self, seeds: &mut Seeds, status: &Status) -> Option<String> {
+        let callers = self.callers().clone();
+        for address in callers {
+            let deadline = Instant::now() + handshake::TIMEOUT;
+            match poll_seed(&address, &self.config, status, deadline).await {
+                Ok(None) => return Some(address),
+                Ok(Some(_)) => {}
+                Err(error) => seeds.report(format!(
+                    "a member of an existing cluster expects its peer at this node's address, so this \
+                     node founds no other cluster. It cannot reach that member at {address} ({error})"
+                )),
+            }
+            self.callers().remove(&address);
+        }
+        None
+    }
+
     /// Checks the configuration against a member's number of partitions, before a join request
     /// changes the cluster. Returns `false` if the member did not answer.
-    async fn check_partitions(
-        &self,
-        member: SocketAddr,
-        seeds: &mut Seeds,
-    ) -> Result<bool, JoinError> {
-        let (address, deadline) = (member.to_string(), Instant::now() + RPC_TIMEOUT);
-        let cluster = match join_call(&address, &self.config, &PartitionsRequest, deadline).await {
+    async fn check_partitions(&self, address: &str, seeds: &mut Seeds) -> Result<bool, JoinError> {
+        let deadline = Instant::now() + RPC_TIMEOUT;
+        let cluster = match join_call(address, &self.config, &PartitionsRequest, deadline).await {
             Ok(cluster) => cluster,
             // A release without this request creates only clusters of the default number.
             Err(ConnectionError::Unsupported) => PartitionCount::DEFAULT,
             Err(error) => {
-                seeds.report(unanswered(&address, &error));
+                seeds.report(unanswered(address, &error));
                 return Ok(false);
             }
         };
@@ -154,10 +198,10 @@ impl Discovery {
     /// should be repeated later.
     async fn request_join(
         &self,
-        member: SocketAddr,
+        member: &str,
         seeds: &mut Seeds,
     ) -> Result<Option<BootstrapState>, JoinError> {
-        let (join, mut address) = (JoinRequest(self.me.clone()), member.to_string());
+        let (join, mut address) = (JoinRequest(self.me.clone()), member.to_owned());
         for _ in 0..=REDIRECTS_MAX {
             let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &self.config, &join, deadline).await {
@@ -221,6 +265,14 @@ impl Discovery {
                  return. If that node has lost its disk and no node has become ready, stop all \
                  nodes and empty their data directories"
             ),
+            Wait::Evidence => tracing::warn!(
+                "this node has an empty data directory and no --join, so it does not serve yet. It \
+                 founds a cluster when a second node asks to join it at {}, and it rejoins its \
+                 former cluster when a member contacts it. To found a cluster alone, run \
+                 `ringwood init {}`. To join a cluster, restart with --join",
+                self.me.peer_address,
+                self.store.engine.path.display()
+            ),
             Wait::Member => tracing::warn!(
                 "a cluster exists, but none of its members responds; this node will not found \
                  another. Start a member. If all members are lost, stop all nodes and empty their \
@@ -231,6 +283,10 @@ impl Discovery {
 
     fn election(&self) -> MutexGuard<'_, Election> {
         self.election.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn callers(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> Time {
@@ -250,6 +306,18 @@ impl RpcHandler for Discovery {
         match peer.cluster {
             Some(_) => Err(Refusal::NoCluster),
             None => Ok(()),
+        }
+    }
+
+    fn handle_hello(&self, peer: &Identity) {
+        // A node that only joins keeps to the cluster that its operator has named.
+        if peer.cluster.is_none() || self.expect == 0 {
+            return;
+        }
+        self.election().on_call(self.now());
+        let mut callers = self.callers();
+        if callers.len() < CALLERS_MAX {
+            callers.insert(peer.address.clone());
         }
     }
 

@@ -9,6 +9,7 @@
 //! The join response has a secret, so an encrypted node writes `format u8 = 2 | sealed bytes of
 //! format 1`, with its master key. A plain node writes
 //! `format u8 = 3 | XXH3 u64 | bytes of format 1`. The file `MEMBER` has that envelope around a [`Membership`].
+//! The empty file `NEW_CLUSTER` permits a node without seeds to found a cluster alone.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -27,7 +28,15 @@ use crate::task::spawn_blocking;
 
 const NAME: &str = "BOOTSTRAP";
 const MEMBER_NAME: &str = "MEMBER";
-pub(super) const NAMES: [&str; 4] = [NAME, "BOOTSTRAP.tmp", MEMBER_NAME, "MEMBER.tmp"];
+const MARK_NAME: &str = "NEW_CLUSTER";
+pub(super) const NAMES: [&str; 6] = [
+    NAME,
+    "BOOTSTRAP.tmp",
+    MEMBER_NAME,
+    "MEMBER.tmp",
+    MARK_NAME,
+    "NEW_CLUSTER.tmp",
+];
 /// The storage engine's lock file. Sharing it also excludes a process that opens a store here.
 const LOCK_NAME: &str = "LOCK";
 const FORMAT: u8 = 1;
@@ -120,13 +129,25 @@ impl RecordFile {
         written.map_err(|error| self.error(error))
     }
 
-    /// Durably removes the file, if it exists.
+    /// Durably removes the file and the mark for a new cluster, if they exist.
     pub(super) fn remove(&self) -> Result<(), JoinError> {
-        let removed = match self.remove_if_present(NAME) {
+        let remove = |name| match self.remove_if_present(name) {
             Ok(true) => self.disk.sync_dir(&self.directory),
             other => other.map(drop),
         };
+        let removed = [MARK_NAME, NAME].into_iter().try_for_each(remove);
         removed.map_err(|error| self.error(error))
+    }
+
+    /// Creates the directory if necessary, and durably marks it for a new cluster. This takes no lock,
+    /// so that it also works beside a waiting node.
+    pub(super) fn mark_new_cluster(&self) -> io::Result<()> {
+        self.create_directory(&self.directory)?;
+        self.write(MARK_NAME, &[])
+    }
+
+    pub(super) fn has_new_cluster_mark(&self) -> bool {
+        self.read_bytes(MARK_NAME).is_ok()
     }
 
     /// Reads the membership. A missing or damaged file gives `None`.

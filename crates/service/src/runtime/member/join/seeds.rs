@@ -130,6 +130,13 @@ impl Seeds {
                     self.aliases.insert(address);
                     Answer::Own
                 }
+                // A first node founds the cluster once this node has polled it for a few seconds.
+                Ok(Some(theirs)) if (status.expect, theirs.expect) == (0, 1) => {
+                    self.last_problem = Some(format!(
+                        "the node at --join address {seed} has not founded a cluster; see its log"
+                    ));
+                    Answer::Empty(theirs)
+                }
                 Ok(Some(theirs)) => {
                     if let Some(conflict) = conflict(status, &theirs) {
                         self.report(format!("the node at --join address {seed} {conflict}"));
