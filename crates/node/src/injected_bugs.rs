@@ -81,6 +81,8 @@ pub enum Plant {
     DoubtfulWriteHeld,
     /// Rule 25: the intents of a leaving node delay incarnation GC, which their delivery may need.
     IntentsReportedAsHints,
+    /// A leaving data node is removed because it does not respond, although it may hold intents.
+    SilentLeaverRemoved,
     /// The hint for another region is written in a later log record than its version.
     RegionHintWrittenLate,
     /// A hint that does not fit in the queue for another region raises no repair flag.
@@ -148,6 +150,8 @@ pub enum Plant {
     SpaceIgnored,
     /// The leader never withdraws a move whose target has no space.
     ObstructedMovesKept,
+    /// A member that restarts with fewer protections serves before its offer is committed.
+    WeakerOfferServesEarly,
     /// A bug in the topology state machine.
     #[cfg(feature = "plant")]
     Topology(ringwood_control::topology::injected_bugs::Plant),

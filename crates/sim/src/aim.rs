@@ -79,6 +79,12 @@ impl Plant {
             Self::Node(NodePlant::IntentFloorNotReported) => {
                 mix = with_holder(mix, Aim::HolderIsolated);
             }
+            Self::Node(NodePlant::SilentLeaverRemoved) => {
+                mix = with_holder(mix, Aim::IsolatedHolderLeaves);
+                (mix.change_every, mix.faults_for) = (SECOND, 30 * SECOND);
+                // In half of the runs, the cut outlasts the permanent failure threshold.
+                mix.given_up_after = seed % 2 * 20 * SECOND;
+            }
             Self::Node(NodePlant::IntentBelowFloorMinted) => {
                 mix = with_holder(mix, Aim::HolderRolledBack);
             }

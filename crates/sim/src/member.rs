@@ -93,6 +93,8 @@ pub(crate) struct Member {
     /// The generation of each start. The first `on_other_disks` of them were on earlier disks.
     generations: Vec<u64>,
     on_other_disks: usize,
+    /// How often the disk was replaced by an empty or an older one.
+    pub(crate) disk_changes: u64,
     /// The last status that the node reported from this disk, for each partition that it still
     /// holds.
     pub(crate) said: BTreeMap<PartitionId, ReplicaStatus>,
@@ -214,6 +216,7 @@ impl Member {
             was_off_time: false,
             generations: Vec::new(),
             on_other_disks: 0,
+            disk_changes: 0,
             said: BTreeMap::new(),
             minted_up_to: Hlc::ZERO,
             minted_groups: BTreeMap::new(),
@@ -388,6 +391,7 @@ impl Member {
         self.injected = damage::Injected::default();
         self.minted_up_to = Hlc::ZERO;
         self.on_other_disks = self.generations.len();
+        self.disk_changes += 1;
     }
 
     /// Whether the node may mistake its own earlier start `generation` for a later one. A disk that

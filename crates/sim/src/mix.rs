@@ -204,6 +204,8 @@ pub enum Aim {
     /// A node leaves while it holds intents. The founder, which is the senior replica of its
     /// partitions, has died before their delivery.
     HolderLeaves,
+    /// One node is cut off until the faults end, and is decommissioned while it collects intents.
+    IsolatedHolderLeaves,
     /// A node holds a record of a partition that it does not replicate, as a rolled-back disk may, and
     /// cleans it up during the final scrubs.
     LeftoverCleanedUp,
@@ -230,7 +232,10 @@ impl Mix {
     /// Whether one node is cut off in order to hold intents. Every put is then a sloppy write at
     /// level `one` on that node.
     pub(crate) const fn isolates_holder(&self) -> bool {
-        matches!(self.aim, Some(Aim::HolderIsolated | Aim::HolderRolledBack))
+        matches!(
+            self.aim,
+            Some(Aim::HolderIsolated | Aim::HolderRolledBack | Aim::IsolatedHolderLeaves)
+        )
     }
 
     /// Whether every coordinator always chooses the same replica for an increment: the run has one

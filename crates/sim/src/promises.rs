@@ -105,9 +105,11 @@ impl Promises {
     }
 
     /// Whether the intent of an acknowledged ownerless write must reach a replica (rule 24). It may
-    /// be lost with all its holders.
-    pub(crate) fn must_deliver(&self, write: &Op) -> bool {
-        write.copies() > self.hint_holders_lost(write).max(self.has_lost_disk.into())
+    /// be lost with all its holders. `is_holder_lost` tells whether one of them no longer has the disk
+    /// that received the intent. That is an excuse only in a run in which a fault has destroyed a disk.
+    pub(crate) fn must_deliver(&self, write: &Op, is_holder_lost: bool) -> bool {
+        let lost_disks = usize::from(is_holder_lost && self.has_lost_disk);
+        write.copies() > self.hint_holders_lost(write).max(lost_disks)
     }
 
     /// Returns the number of nodes that may have lost a hint or an intent of `write` to damage.

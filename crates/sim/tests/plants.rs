@@ -64,6 +64,16 @@ fn bugs_in_nodes_are_detected() {
 
 #[test]
 #[ignore = "slow"]
+fn departure_1_node_that_is_decommissioned_while_cut_off_delivers_its_intents() {
+    let bug = Node::SilentLeaverRemoved;
+    assert_detected(Plant::Node, &[(bug, &[1], 20, 0)]);
+    // With an odd seed, the node is marked permanently failed before it returns.
+    let report = World::new(Plant::Node(bug).aimed_at(1)).live().unwrap();
+    assert!(report.changes > 0 && report.returned > 0, "{report:?}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn bugs_in_ownerless_siblings_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ReceiptIgnored, ANY, 30, 0),

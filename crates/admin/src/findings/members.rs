@@ -47,6 +47,7 @@ fn beyond_reach(down: &[&NodeRow]) -> Option<Finding> {
 fn dead(now: &Facts<'_>, member: &NodeRow) -> Finding {
     let name = &member.name;
     let message = match &now.cluster.brake {
+        _ if member.leaving && member.state == "down" => format!("Down while leaving: {name}."),
         _ if member.leaving => format!("Down and being removed: {name}."),
         Some(brake) => {
             format!("Down: {name}. Automatic failure declaration is suspended: {brake}.")
@@ -123,8 +124,8 @@ fn departure(now: &Facts<'_>, NodeRow { name, state, .. }: &NodeRow) -> String {
         "The removal cannot finish while shards are stuck.".to_owned()
     } else if state == "down" {
         format!(
-            "The partitions move from the other replicas where possible. If the moves stop, \
-             restart {name}, or run `ringwood cluster remove {name}` if it is lost."
+            "The node stays a member, because it may hold acknowledged writes that no other node has. \
+             Restart {name}, or run `ringwood cluster remove {name}` if it is lost."
         )
     } else {
         "The removal ends when the partitions have moved to other nodes.".to_owned()

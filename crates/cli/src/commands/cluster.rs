@@ -3,8 +3,9 @@
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
 //! finished. `settings`, `regions`, `upgrade` and `hot_keys` implement the commands of these names,
-//! `stopping` has `can-stop` and `maintenance`, and `rows` formats responses as text.
+//! `stopping` has `can-stop` and `maintenance`, `departure` follows a node that goes, and `rows` formats responses as text.
 
+mod departure;
 mod hot_keys;
 mod per_node;
 mod regions;
@@ -18,9 +19,9 @@ use std::{io, thread};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
-use ringwood_api::json::{ChangeReply, ClusterReply, NodeBody, NodeRow, NodesReply, ReplaceBody};
+use ringwood_api::json::{ChangeReply, ClusterReply, NodeBody, ReplaceBody};
 use ringwood_cli_core::client::{Call, Client};
-use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::confirm;
 use ringwood_cli_core::ui::obstacles::Obstacles;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -30,6 +31,7 @@ use super::status::Status;
 
 pub(crate) use per_node::{Compact, Version};
 
+use departure::Departing;
 use hot_keys::HotKeys;
 use regions::Region;
 use settings::Settings;
@@ -69,6 +71,8 @@ pub(crate) enum Cluster {
     CanStop(CanStop),
     Maintenance(Maintenance),
     /// Decommission a running node: move its data to other nodes, then remove it.
+    ///
+    /// A node that stops responding stays a member until it returns or you run `remove`.
     Leave(Departure),
     /// Cancel `leave`. The node stays in the cluster with the data that it still has.
     Stay {
@@ -76,13 +80,28 @@ pub(crate) enum Cluster {
         node: String,
     },
     /// Remove a node that is permanently down, and rebuild its replicas on other nodes.
-    Remove(Departure),
+    ///
+    /// Acknowledged writes that only this node holds are lost. The command asks for confirmation on a
+    /// terminal and requires --yes otherwise.
+    Remove {
+        #[command(flatten)]
+        departure: Departure,
+        /// Skip the confirmation prompt.
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Replace a running or failed node with a node that has already joined.
+    ///
+    /// If the old node does not respond, acknowledged writes that only it holds are lost. The command
+    /// then asks for confirmation on a terminal and requires --yes otherwise.
     Replace {
         /// Name of the node to replace.
         old: String,
         /// Name of the replacement node.
         new: String,
+        /// Skip the confirmation prompt.
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -170,17 +189,28 @@ impl Cluster {
             Self::Maintenance(maintenance) => maintenance.run(client, format)?,
             Self::Leave(Departure { node, fewer, wait }) => {
                 let body = NodeBody { node, fewer };
-                let change = change(admin.leave(&body), wait.wait).departing(&body.node);
-                change.run(client, format)?;
+                let change = change(admin.leave(&body), wait.wait);
+                (change.departing(Departing::new(&body.node))).run(client, format)?;
             }
             Self::Stay { node } => change(admin.stay(&node), false).run(client, format)?,
-            Self::Remove(Departure { node, fewer, wait }) => {
+            Self::Remove { departure, yes } => {
+                let Departure { node, fewer, wait } = departure;
+                if Departing::confirm(client, &node, yes, format)?.is_none() {
+                    return Ok(Outcome::Error);
+                }
                 change(admin.remove(&NodeBody { node, fewer }), wait.wait).run(client, format)?;
             }
-            Self::Replace { old, new, wait } => {
-                let body = ReplaceBody { old, new };
-                let change = change(admin.replace(&body), wait.wait).departing(&body.old);
-                change.run(client, format)?;
+            Self::Replace {
+                old,
+                new,
+                yes,
+                wait,
+            } => {
+                let Some(departing) = Departing::confirm(client, &old, yes, format)? else {
+                    return Ok(Outcome::Error);
+                };
+                let change = change(admin.replace(&ReplaceBody { old, new }), wait.wait);
+                change.departing(departing).run(client, format)?;
             }
             Self::AcceptLoss { yes, wait } => {
                 let cluster = client.admin().cluster().wait()?;
@@ -310,28 +340,29 @@ struct Change {
     call: Call<ChangeReply>,
     wait: bool,
     /// A node that must have left before the wait ends.
-    departing: Option<String>,
+    departing: Option<Departing>,
 }
 
 impl Change {
-    fn departing(mut self, node: &str) -> Self {
-        self.departing = self.wait.then(|| node.to_owned());
+    fn departing(mut self, node: Departing) -> Self {
+        self.departing = self.wait.then_some(node);
         self
     }
 
     /// Sends the request, waits for the change if asked to, and prints the result.
-    fn run(self, client: &Client, format: Format) -> Result<()> {
+    fn run(mut self, client: &Client, format: Format) -> Result<()> {
         if let Some(node) = &self.departing {
-            ensure_not_connected_node(client, node)?;
+            node.ensure_not_connected(client)?;
         }
         let mut reply = self.call.with_json().wait()?;
         let (mut moves, mut obstacles) = (reply.moves, Obstacles::new(format));
         while self.wait && moves > 0 {
             output::note(format, format_args!("{} to move", rows::partitions(moves)));
-            moves = wait_for_progress(client, moves, &mut obstacles)?;
+            let departing = self.departing.as_mut();
+            moves = wait_for_progress(client, moves, &mut obstacles, departing)?;
         }
-        if let Some(node) = &self.departing {
-            wait_until_gone(client, node, format)?;
+        if let Some(node) = &mut self.departing {
+            node.wait_until_gone(client, format)?;
         }
         reply.json["moves"] = moves.into();
         match (format, moves) {
@@ -352,63 +383,19 @@ impl Change {
     }
 }
 
-/// Fails if the only configured server is the departing node. That node stops once it has left, so
-/// it could never report completion.
-fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
-    let connected = client.admin().node().wait()?;
-    let NodesReply { nodes } = client.admin().nodes().wait()?;
-    let departing = nodes.iter().find(|node| is_named(node, name));
-    if client.bases().len() > 1 || departing.is_none_or(|node| node.id != connected.node) {
-        return Ok(());
-    }
-    let other = nodes
-        .iter()
-        .find(|node| !is_named(node, name) && node.state == "healthy");
-    let error = UsageError::new(format!(
-        "{name} is the server that this command is connected to, and it stops once it has left, \
-         so --wait cannot work; nothing was changed"
-    ));
-    let other =
-        other.map(|node| ringwood_cli_core::client::url_like(client.base(), &node.client_address));
-    Err(match other {
-        Some(other) => error.with_help(format!("connect to another node with --url {other}")),
-        None => error,
-    }
-    .into())
-}
-
-/// Waits until a leaving node is removed or down. After its partitions, the node must also hand off
-/// its hints and its vote in the metadata group.
-fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
-    let (mut last_reported, mut obstacles) = ("", Obstacles::new(format));
-    loop {
-        let NodesReply { nodes } = client.admin().nodes().wait()?;
-        let is_up = |node: &NodeRow| matches!(&*node.state, "healthy" | "suspicious");
-        let Some(node) = nodes
-            .iter()
-            .find(|node| is_up(node) && is_named(node, name))
-        else {
-            return Ok(());
-        };
-        ensure!(
-            node.leaving,
-            "{name} has not left: the decommission was cancelled, and the node still stores data"
-        );
-        let awaited = rows::awaited(node);
-        if awaited != last_reported {
-            output::note(format, format_args!("waiting for {name} {awaited}"));
-            last_reported = awaited;
-        }
-        obstacles.update_moves(&client.admin().cluster().wait()?.blocked, None);
-        thread::sleep(POLL_INTERVAL);
-    }
-}
-
 /// Waits until the number of pending moves differs from `moves`, and returns it. Fails if only
 /// stuck partitions and shards remain, because their moves wait for an operator.
-fn wait_for_progress(client: &Client, moves: usize, obstacles: &mut Obstacles) -> Result<usize> {
+fn wait_for_progress(
+    client: &Client,
+    moves: usize,
+    obstacles: &mut Obstacles,
+    mut departing: Option<&mut Departing>,
+) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
+        if let Some(node) = &mut departing {
+            node.remove_if_given_up(client)?;
+        }
         let cluster = client.admin().cluster().wait()?;
         obstacles.update_moves(&cluster.blocked, None);
         if cluster.moves != moves {
@@ -421,8 +408,4 @@ fn wait_for_progress(client: &Client, moves: usize, obstacles: &mut Obstacles) -
             rows::stuck(&cluster)
         );
     }
-}
-
-fn is_named(node: &NodeRow, name_or_id: &str) -> bool {
-    node.name == name_or_id || node.id == name_or_id
 }

@@ -307,7 +307,7 @@ fn accept_loss_resumes_partitions_after_two_lost_disks() {
     }
     nodes[3].restart();
     wait_until("the other can be removed", || {
-        nodes[0].run(&["cluster", "remove", "n5"]).code == 0
+        nodes[0].run(&["cluster", "remove", "n5", "--yes"]).code == 0
     });
     wait_until("some partitions are stuck", || {
         summary(&nodes[0])["partitions_stuck"].as_u64() > Some(0)

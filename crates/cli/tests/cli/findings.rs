@@ -53,7 +53,7 @@ fn node_without_a_majority_neither_advises_nor_accepts_a_removal() {
         get_when_available(&n0, "/v1/cluster")["nodes"]["healthy"] == 1
     });
     for urls in [n0.url.clone(), format!("{},{},{}", n0.url, n1.url, n2.url)] {
-        let refused = n0.run(&["--url", &urls, "cluster", "remove", "n2", "--fewer"]);
+        let refused = n0.run(&["--url", &urls, "cluster", "remove", "n2", "--fewer", "-y"]);
         refused.assert_exit(5, "n2 may be healthy; nothing was changed");
     }
     let refused = n0.run(&["cluster", "accept-loss"]);
@@ -96,7 +96,7 @@ fn permanently_failed_node_gets_partitions_when_it_returns() {
     must(&n0, QUICK_DETECTION);
     must(
         &n0,
-        "cluster settings --auto-rebalance=on --permanent-failure-threshold=5",
+        "cluster settings --auto-rebalance=on --permanent-failure-threshold=5s",
     );
     // The rebalance that the join has made due must not remain for the return.
     wait_until("the first rebalance has ended", || {

@@ -1,6 +1,7 @@
 //! Everyday cluster operations: replacing a dead node, using a new namespace, and reading the status.
 
 pub(crate) mod bundle;
+mod departures;
 mod isolation;
 mod namespace_header;
 mod otel;
@@ -59,13 +60,18 @@ fn cluster_serves_new_namespaces_and_replaces_a_node_that_has_just_died() {
     status.assert_stdout("no keys on this node");
     must(
         &spare,
-        "cluster settings --gossip-interval=0.2 --suspicion-threshold=1",
+        "cluster settings --gossip-interval=0.2 --suspicion-threshold=1 --down-threshold=8",
     );
     nodes[2].kill();
     let status = must(&spare, "status");
     status.assert_stdout("Not responding:");
 
-    must(&spare, "cluster replace n3 n4");
+    wait_until("the node is suspected", || {
+        member(&spare, "n3")["state"] != "healthy"
+    });
+    let asked = spare.run(&["cluster", "replace", "n3", "n4"]);
+    asked.assert_exit(2, "may only be cut off");
+    must(&spare, "cluster replace n3 n4 --yes --wait");
     wait_until("the dead node is removed", || {
         member(&spare, "n3")["state"] == "removed"
     });

@@ -1,7 +1,7 @@
 //! The reconciliation loop of the metadata leader.
 //!
 //! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
-//! moves that cannot finish, starts planned moves, removes leaving nodes that have died, gives
+//! moves that cannot finish, starts planned moves, removes leaving coordinators that have died, gives
 //! joining nodes their share (`auto_rebalance`), brings `relief` to nearly full nodes, opens and
 //! removes `regions`, expires the trash and `maintenance`, and runs incarnation GC. Every step follows from the
 //! committed topology, the health of the members and a `survey` of their disks, so a new leader
@@ -10,6 +10,8 @@
 //! # Invariants
 //! - `regions-4`: a node of another region is marked as permanently failed only while other nodes of
 //!   that region respond. A cut between regions therefore never moves data.
+//! - `departure-1`: a data node is removed only after it has reported that it holds no hints and no
+//!   intents, or by an operator's command.
 
 mod auto_rebalance;
 mod incarnation_gc;
@@ -31,6 +33,7 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
 use super::voters;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::metadata;
 
 use auto_rebalance::Rebalancer;
@@ -166,7 +169,13 @@ impl Reconciler {
     pub(super) fn may_give_up(&self, cx: &Context, now: Time, node: NodeId) -> bool {
         cx.metadata.topology().is_some_and(|topology| {
             let region = topology.members().region_of(node);
-            !topology.maintenance().contains_key(&node)
+            // INVARIANT departure-1: in a cluster without the feature, the mark would remove the node.
+            let would_be_removed = !topology.supports(Feature::SilentLeaversStay)
+                && topology.node(node).is_some_and(|one| {
+                    one.state == NodeState::Leaving && one.role() == NodeRole::Data
+                });
+            !would_be_removed
+                && !topology.maintenance().contains_key(&node)
                 && (region == topology.members().region_of(cx.me)
                     || self.reachability.is_steady(now, topology, region))
         })
@@ -200,7 +209,7 @@ impl Reconciler {
             || topology.partitions().iter().any(|at| !at.wanted.is_empty());
         let measured = (self.survey).tick(&mut cx.outbox, now, topology, is_busy, is_healthy);
         let mut commands = Vec::from_iter(self.placer.repair(now, topology, measured));
-        commands.extend(remove_dead_leavers(topology, &status, is_healthy));
+        commands.extend(remove_silent_coordinators(topology, &status, is_healthy));
         commands.extend(regions::finish_removals(topology, &status));
         if let Some(measured) = measured {
             commands.extend((self.placer).advance_moves(now, topology, measured, &mut self.relief));
@@ -258,40 +267,29 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
     ids.zip(topology.partitions()).filter_map(abort)
 }
 
-/// Removes the leaving nodes that do not respond, if the cluster does not depend on them.
+/// Removes the leaving coordinators that do not respond. They store nothing and never vote.
 ///
-/// A leaving node normally deletes its data and delivers its hints before it is removed. A dead one
-/// would block the cleanup of its moves until the permanent failure threshold. Marking it as failed
-/// ends those moves and removes it in one commit. This is safe under three conditions:
-///
-/// - The node is a replica of no partition. Its moves have passed the barrier that allows the
-///   deletion of its copies (invariants 5 and 21), and the new replicas fence its epochs (3 and 11).
-///   Every group of a strong namespace has also reported a configuration without it.
-/// - Its demotion from voter is committed, so the metadata group does not need its vote.
-/// - All staying data nodes are healthy and no replica is rebuilding, so anti-entropy repair can
-///   replace the hints that it holds.
-fn remove_dead_leavers(
+/// INVARIANT departure-1: a silent data node stays even after its partitions have moved. It may only
+/// be cut off, and then it acknowledges sloppy writes of which no other node has a copy.
+fn remove_silent_coordinators(
     topology: &Topology,
     status: &Status,
     is_healthy: impl Fn(NodeId) -> bool,
 ) -> Vec<Command> {
-    let in_state = |state| topology.nodes().filter(move |node| node.state == state);
-    let mut staying = in_state(NodeState::Joined).filter(|node| node.role() == NodeRole::Data);
-    if !status.members_are_settled || !staying.all(|node| is_healthy(node.id)) {
-        return Vec::new();
-    }
-    let is_needed = |node: &Node| {
+    let is_drained = |node: NodeId| {
         let mut replicas = topology.partitions().iter().flat_map(Partition::members);
-        let mut groups = topology.groups().iter();
-        status.members.has_voter(node.id)
-            || groups.any(|group| group.hosts.contains(&node.id))
-            || replicas.any(|one| one.node == node.id || one.rebuilding)
+        !status.members.has_voter(node) && replicas.all(|one| one.node != node)
     };
-    in_state(NodeState::Leaving)
-        .filter(|node| !is_healthy(node.id) && !is_needed(node))
+    let is_expendable = |node: &&Node| {
+        node.role() == NodeRole::Coordinator
+            || is_planted(Plant::SilentLeaverRemoved) && is_drained(node.id)
+    };
+    (topology.nodes())
+        .filter(|node| node.state == NodeState::Leaving && !is_healthy(node.id))
+        .filter(is_expendable)
         .map(|node| Command::MarkPermanentlyFailed {
             node: node.id,
-            // An operator has asked for the departure, and no replica is lost.
+            // An operator has asked for the departure, and no data is lost.
             by_operator: true,
         })
         .collect()

@@ -275,6 +275,10 @@ fn describe_version(stored: &StoredVersion) -> Option<String> {
 /// Describes the remaining work of a leaving node.
 pub(super) fn awaited(node: &NodeRow) -> &'static str {
     match (node.hints_waiting > Some(0), node.votes) {
+        _ if node.state == "down" => {
+            "to return, because it may hold acknowledged writes that no other node has; if it is \
+             lost, run `ringwood cluster remove`"
+        }
         (true, true) => "to hand off its hints and its vote; nodes that are down can delay both",
         (true, false) => "to hand off its hints; nodes that are down can delay this",
         (false, true) => "to hand off its vote; a majority of the new voters must be reachable",

@@ -374,9 +374,11 @@ impl Cluster {
         if !is_running {
             self.wait_until_down(node).await?;
         }
-        let how = if is_running { "leave" } else { "remove" };
-        self.decommission(number, &["cluster", how, node, "--wait"])
-            .await
+        let command: &[&str] = match is_running {
+            true => &["cluster", "leave", node, "--wait"],
+            false => &["cluster", "remove", node, "--wait", "--yes"],
+        };
+        self.decommission(number, command).await
     }
 
     async fn replace(&mut self, node: &str) -> Result<String> {
@@ -385,7 +387,7 @@ impl Cluster {
         let new = self.add_next(old.node.region.clone()).await?;
         let message = self.launch([new].into()).await?;
         let name = format!("n{new}");
-        let command = ["cluster", "replace", node, &name, "--wait"];
+        let command = ["cluster", "replace", node, &name, "--wait", "--yes"];
         let gone = self.decommission(number, &command).await?;
         Ok(format!("{message}, {gone}"))
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_control::topology;
 use ringwood_control::topology::{
-    AutoRebalance, Feature, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
+    AutoRebalance, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
 };
 use ringwood_node::{Node, PeerRequest, WriteGroup};
 use ringwood_types::{Epoch, NodeId, PartitionId, Routing};
@@ -37,8 +37,6 @@ pub(crate) struct Changes {
     pub(crate) given_up: u64,
     pub(crate) returned: u64,
     pub(crate) has_move: bool,
-    /// Whether a leaving node is removed because it has failed. The cluster loses its disk.
-    pub(crate) has_abandoned_node: bool,
 }
 
 impl Epochs {
@@ -91,15 +89,6 @@ impl Epochs {
                     return Err(told((20, "a node is marked failed too early")));
                 }
             }
-            let is_abandoned = after.node(was.id).is_some_and(|node| match node.state {
-                NodeState::Removing => true,
-                // An orderly departure replaces the id of the node's start.
-                NodeState::Removed => {
-                    after.supports(Feature::OrderlyDepartures) && node.start == was.start
-                }
-                _ => false,
-            });
-            self.changes.has_abandoned_node |= was.state == NodeState::Leaving && is_abandoned;
             let is_back =
                 was.state == NodeState::PermanentlyFailed && is == Some(NodeState::Joined);
             self.changes.returned += u64::from(is_back);

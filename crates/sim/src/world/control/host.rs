@@ -107,9 +107,6 @@ impl Host for SimHost<'_> {
         let changes = std::mem::take(&mut self.control.epochs.changes);
         sim.report.given_up += changes.given_up;
         sim.report.returned += changes.returned;
-        if changes.has_abandoned_node {
-            sim.lose_disk();
-        }
         if changes.has_move {
             sim.note_possible_loss();
         }

@@ -31,6 +31,8 @@ type WriteName = (Bytes, Hlc, Option<Bytes>);
 pub(crate) struct Intents {
     /// Two deletes of a key may have the same timestamp. Either then stands for both.
     writes: BTreeMap<WriteName, Vec<OpId>>,
+    /// The machines that were asked to hold each write, with their number of disk changes at that time.
+    holders: BTreeMap<OpId, Vec<(usize, u64)>>,
     tasks_started: u64,
 }
 
@@ -51,8 +53,8 @@ impl DataPlane {
         sim.schedule(TASK_INTERVAL, Event::StartIntentTasks);
     }
 
-    /// Records the writes of a client request `op`, if `asked` stores them as an intent.
-    pub(super) fn note_intent(&mut self, sim: &mut Sim, op: OpId, asked: &PeerRequest) {
+    /// Records the writes of a client request `op`, if `asked` stores them as an intent on machine `to`.
+    pub(super) fn note_intent(&mut self, sim: &mut Sim, op: OpId, to: usize, asked: &PeerRequest) {
         let PeerRequest::Group(GroupRequest {
             writes,
             request: WriteGroup::Hold { last, .. },
@@ -66,6 +68,8 @@ impl DataPlane {
             note_deadline(sim, id, &write.1);
             let ids = self.intents.writes.entry(name(write, *last)).or_default();
             ids.push(id);
+            let holders = self.intents.holders.entry(id).or_default();
+            holders.push((to, sim.nodes[to].disk_changes));
         }
     }
 
@@ -88,7 +92,15 @@ impl DataPlane {
     /// Reads would rarely show the loss, because clients overwrite the key.
     pub(crate) fn check_intents_delivered(&self, sim: &Sim) -> Result<(), Broken> {
         let minted: BTreeSet<_> = sim.history.dots.values().collect();
-        let is_promised = |op: &&Op| op.terms.ownerless && sim.promises.must_deliver(op);
+        // Damage can destroy an intent on a disk that stays in use.
+        let may_be_lost = |&(at, disk_changes): &(usize, u64)| {
+            let holder = &sim.nodes[at];
+            holder.disk_changes != disk_changes || holder.is_spare || sim.mix.damage.is_some()
+        };
+        let is_promised = |op: &&Op| {
+            let is_holder_lost = self.intents.holders[&op.id].iter().any(may_be_lost);
+            op.terms.ownerless && sim.promises.must_deliver(op, is_holder_lost)
+        };
         for ((key, last, _), ids) in &self.intents.writes {
             let mut ops = ids.iter().map(|&id| sim.history.op(id));
             if let Some(op) = ops.find(is_promised).filter(|_| !minted.contains(&ids[0])) {

@@ -327,7 +327,9 @@ impl LaneIo<(OpId, Outcome)> for Io<'_> {
             self.data.note_delivery(id, request);
         } else if !is_task_request(op) {
             self.data.note_minting(self.sim, id, op, request);
-            self.data.note_intent(self.sim, op, request);
+            let at = self.id.0;
+            let receiver = self.sim.nodes.address(at, to).unwrap_or(at);
+            self.data.note_intent(self.sim, op, receiver, request);
             stores = stored(request);
         }
         #[cfg(feature = "plant")]

@@ -52,6 +52,19 @@ impl Faults {
         }
     }
 
+    /// Decommissions the node that [`Aim::IsolatedHolderLeaves`] cuts off, once it holds intents.
+    fn decommission_isolated_holder(sim: &mut Sim, control: &mut ControlPlane) {
+        let holder = sim.nodes[sim.mix.members - 1].serving();
+        let holder = holder.filter(|node| node.intents().backlog().count > 0);
+        let Some(node) = holder.map(|node| node.identity().node) else {
+            return;
+        };
+        if joined_nodes(sim).any(|one| one.id == node) {
+            sim.report.changes += 1;
+            control.propose(sim, Command::Leave { node, fewer: false });
+        }
+    }
+
     fn destroy(
         sim: &mut Sim,
         control: &mut ControlPlane,
@@ -79,8 +92,12 @@ impl Faults {
     /// and is then cancelled.
     pub(super) fn change_membership(&mut self, sim: &mut Sim, control: &mut ControlPlane) {
         control.epochs.may_move = true;
-        if sim.mix.aim == Some(Aim::HolderLeaves) {
-            return Self::strand_holder(sim, control);
+        match sim.mix.aim {
+            Some(Aim::HolderLeaves) => return Self::strand_holder(sim, control),
+            Some(Aim::IsolatedHolderLeaves) => {
+                return Self::decommission_isolated_holder(sim, control);
+            }
+            _ => {}
         }
         if let Some(topology) = sim
             .nodes

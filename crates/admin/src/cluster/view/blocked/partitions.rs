@@ -77,11 +77,11 @@ fn decommission(causes: Causes<'_>, node: &Node) -> Option<Blocked> {
     let step = match causes.reports.get(&node.id) {
         _ if causes.snapshot.raft_members.has_voter(node.id) => "it has handed over its vote",
         Some(_) => "it has delivered the writes that it holds for other nodes",
-        None => "it responds, or all other data nodes are healthy",
+        None => "it responds, or `ringwood cluster remove` gives it up",
     };
     let others = causes.data_nodes();
     Some(Blocked {
-        cause: causes.of_change(&others, &others)?,
+        cause: causes.of_change(&[&[node.id], &others[..]].concat(), &others)?,
         subject: format!("{} cannot leave until {step}", node.name),
         work: Work::Decommission,
         namespace: None,

@@ -139,9 +139,14 @@ impl Topology {
         if !by_operator && failed >= self.settings.failures_at_once_max {
             return Err(Refused::TooManyFailures { failed });
         }
-        // Remove a leaving node that fails, unless its data may still be needed.
+        // A silent data node may only be cut off, and may hold the only copy of an acknowledged
+        // intent. Only an operator can give that up. Earlier releases must reach the same state.
+        let is_lost = by_operator
+            || self.members.find(id)?.role() == NodeRole::Coordinator
+            || !self.supports(Feature::SilentLeaversStay);
+        // Remove a leaving node that is lost, unless its replicas may still be needed.
         let next = match state {
-            NodeState::Leaving if self.is_rebuildable_without(id) => NodeState::Removing,
+            NodeState::Leaving if is_lost && self.is_rebuildable_without(id) => NodeState::Removing,
             _ => NodeState::PermanentlyFailed,
         };
         self.set_state(id, next);
