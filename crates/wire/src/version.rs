@@ -18,7 +18,7 @@ impl Versions {
     /// release, which allows rolling upgrades. Version 1 was never released.
     pub const OURS: Self = Self {
         oldest: 2,
-        newest: 17,
+        newest: 18,
     };
 
     /// Creates a range. Returns `None` if it is empty or includes version 0.

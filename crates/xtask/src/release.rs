@@ -14,7 +14,7 @@ const PUBLIC_LIBRARIES: [&str; 3] = ["ringwood-env", "ringwood-lsm", "ringwood-c
 
 /// The commit of the previous release. The history cannot tell it, because work on the next release
 /// may begin before the version changes.
-const PREVIOUS: &str = "16649d47663bba304daab4dfed4ce2ffd4c93e36";
+const PREVIOUS: &str = "fa90dd0c2a7b366762d007513df6b4de94eb6c26";
 
 /// Returns the commit of the previous release.
 pub(crate) fn previous(root: &Path) -> Result<String> {

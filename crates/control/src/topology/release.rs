@@ -21,6 +21,7 @@ const RELEASES: &[Release] = &[
     Release::new("0.17.0", 15, 13, 12),
     Release::new("0.18.0", 16, 14, 13),
     Release::new("0.19.0", 17, 15, 14),
+    Release::new("0.20.0", 18, 16, 15),
 ];
 
 const _: () = assert!(Release::NEWEST.protocol == Versions::OURS.newest());

@@ -75,14 +75,14 @@ fn foreign_store_is_refused_and_left_unchanged() {
 fn store_with_a_newer_format_is_refused_with_its_version() {
     let mut world = World::new();
     let system = world.node().engine().keyspace("system").unwrap();
-    let newer = br#"{"format":15,"whatever":"that has"}"#;
+    let newer = br#"{"format":16,"whatever":"that has"}"#;
     system.put(b"identity", newer, Durability::Synced).unwrap();
     world.stop();
     assert!(matches!(
         world.open(),
         Err(OpenError::UnsupportedFormat {
-            found: 15,
-            supported: 14,
+            found: 16,
+            supported: 15,
             ..
         })
     ));

@@ -80,7 +80,7 @@ fn hold_1_configuration_does_not_hold_a_store_that_uses_a_new_feature() {
 
     let node = Server::start_with(&data, &["--hold-upgrade"]);
     let summary = get_json(&node, "/v1/cluster");
-    assert!(summary["upgrade_held"] == false && summary["peer_protocol"] == 17);
+    assert!(summary["upgrade_held"] == false && summary["peer_protocol"] == 18);
     let status = node.run(&["status", "--check"]);
     status.assert_stdout("hold came too late");
     assert_eq!(status.code, 6);

@@ -42,7 +42,7 @@ fn supports(world: &World, at: usize) -> bool {
 
 /// Returns whether earlier releases refuse the store of a node.
 pub(super) fn has_new_format(node: &Node) -> bool {
-    has_format(node, 14)
+    has_format(node, 15)
 }
 
 pub(super) fn has_format(node: &Node, format: u32) -> bool {
