@@ -141,6 +141,8 @@ kinds! {
     211 CatchUpReport, Requests, since 17: "The peers that lack its hints, the snapshots that it receives, and whether it is stopping.";
     212 DemandsRequest => DemandsReport, Requests, since 18: "A starting node asks a member for the protections that the cluster demands.";
     213 DemandsReport, Requests, since 18: "The demanded protections that the member knows.";
+    230 AddressRequest => AddressReport, Requests, since 18: "A starting member asks for the peer address that the cluster records for it.";
+    231 AddressReport, Requests, since 18: "That address.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -420,6 +422,8 @@ mod tests {
         211 CatchUpReport Requests 17
         212 DemandsRequest Requests 18
         213 DemandsReport Requests 18
+        230 AddressRequest Requests 18
+        231 AddressReport Requests 18
     ";
 
     #[test]
