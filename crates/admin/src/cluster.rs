@@ -3,6 +3,7 @@
 mod control;
 mod doubts;
 pub(crate) mod faults;
+pub(crate) mod levels;
 mod locate;
 mod plan;
 mod progress;

@@ -11,6 +11,7 @@ mod encryption;
 mod facts;
 mod faults;
 mod intents;
+mod levels;
 mod maintenance;
 mod members;
 mod node;
@@ -79,6 +80,7 @@ impl Findings<'_> {
         collected.extend(space);
         collected.extend(writes::quotas(&self.backend.node));
         collected.extend(writes::full_disks(&snapshot, &nodes));
+        collected.extend(levels::detect(&snapshot, &nodes));
         let mut metrics = Samples::default();
         metrics.read(&page.into_text());
         let findings = detect(&Facts {

@@ -2,6 +2,8 @@
 //!
 //! Each of them has one or more sets of replicas, and needs a majority of every set. A replica counts
 //! only if it could take over at once. A missing report therefore never makes a stop look safe.
+//!
+//! The partitions must also meet each default level that exceeds a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +13,7 @@ use ringwood_node::{CopyCondition, GroupSurvey};
 use ringwood_protocol::swim::State;
 use ringwood_types::NodeId;
 
+use super::super::levels::Demand;
 use super::Survey;
 
 /// The number of log entries that a follower may lack. A busy leader has hundreds in flight.
@@ -34,7 +37,7 @@ enum Subject {
 
 impl Survey<'_> {
     /// Returns the parts of the cluster that have a replica on the nodes `stopped`, and no quorum
-    /// without them.
+    /// without them, followed by the default levels that need those nodes.
     pub(super) fn risks(&self, stopped: &BTreeSet<NodeId>) -> Vec<QuorumRisk> {
         let unfit = self.unfit_nodes(stopped);
         let mut found = BTreeMap::<(Subject, Causes), Vec<u16>>::new();
@@ -57,10 +60,51 @@ impl Survey<'_> {
                 ids.push(id.shard);
             }
         }
+        let demands = Demand::all(&self.snapshot.topology);
         let found = found.into_iter();
         found
             .map(|((subject, causes), ids)| self.describe(subject, &causes, ids))
+            .chain(
+                demands
+                    .iter()
+                    .filter_map(|one| self.level_risk(one, stopped, &unfit)),
+            )
             .collect()
+    }
+
+    /// Returns the partitions in which `demand` needs a replica on the nodes `stopped`, if there are any.
+    fn level_risk(
+        &self,
+        demand: &Demand,
+        stopped: &BTreeSet<NodeId>,
+        unfit: &Causes,
+    ) -> Option<QuorumRisk> {
+        let is_usable = |node| !stopped.contains(&node) && !unfit.contains_key(&node);
+        let mut ids = Vec::new();
+        let mut others = BTreeSet::new();
+        for (id, partition) in self.snapshot.partitions() {
+            let missing = demand.missing(&self.snapshot.topology, partition, is_usable);
+            if !missing.is_disjoint(stopped) {
+                ids.push(id.get());
+                others.extend(
+                    missing
+                        .difference(stopped)
+                        .map(|&node| self.snapshot.name(node)),
+                );
+            }
+        }
+        (!ids.is_empty()).then(|| QuorumRisk {
+            kind: "level".to_owned(),
+            namespace: Some(demand.namespace.clone()),
+            message: format!(
+                "{} would fail in {}. To allow the stop, lower the level for its duration with {}.",
+                demand.subject(),
+                listing("partition", &ids),
+                demand.remedy()
+            ),
+            ids,
+            nodes: others.into_iter().collect(),
+        })
     }
 
     /// Returns whether a peer stores writes that `node` has missed.

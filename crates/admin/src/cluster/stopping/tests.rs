@@ -120,6 +120,17 @@ impl Case {
         risks.into_iter().map(|risk| risk.message).collect()
     }
 
+    fn create(&mut self, name: &str, policy: &str) {
+        let defaults = serde_json::to_value(ringwood_node::Policy::default()).unwrap();
+        let mut fields = defaults.as_object().unwrap().clone();
+        fields.append(&mut serde_json::from_str(policy).unwrap());
+        let create = Command::CreateNamespace {
+            name: name.into(),
+            policy: serde_json::to_vec(&fields).unwrap().into(),
+        };
+        apply(&mut self.snapshot.topology, create);
+    }
+
     fn copy(&mut self, number: u64) -> &mut CopyReport {
         &mut self.shards.get_mut(&id(number)).unwrap().copies[0]
     }
@@ -284,4 +295,67 @@ fn planned_move_needs_a_quorum_of_its_target() {
         case.stop(&[2]),
         without_quorum(&[PARTITION], "n4 does not respond")
     );
+}
+
+#[test]
+fn default_level_above_a_quorum_needs_its_replicas() {
+    // The policy, and whether it allows a stop of n2 with and without the spare node n4.
+    let cases = [
+        (r#"{"read_consistency":"all"}"#, [false, false]),
+        (
+            r#"{"read_consistency":"all","sloppy":true}"#,
+            [false, false],
+        ),
+        (r#"{"write_consistency":"all"}"#, [false, false]),
+        (
+            r#"{"write_consistency":"all","sloppy":true}"#,
+            [true, false],
+        ),
+        (r#"{"write_consistency":"each-quorum"}"#, [true, true]),
+        (
+            r#"{"read_consistency":"one","write_consistency":"one"}"#,
+            [true, true],
+        ),
+        (
+            r#"{"read_consistency":"all","mode":"strong"}"#,
+            [true, true],
+        ),
+    ];
+    for (policy, expected) in cases {
+        let mut case = Case::new();
+        case.create("orders", policy);
+        let can_stop = [&[2][..], &[2, 4]].map(|nodes| case.stop(nodes).is_empty());
+        assert_eq!(can_stop, expected, "{policy}");
+        assert!(case.stop(&[4]).is_empty(), "{policy}");
+    }
+}
+
+#[test]
+fn each_quorum_needs_a_majority_in_a_filling_region() {
+    let mut case = Case::new();
+    let topology = &mut case.snapshot.topology;
+    let node = NewNode {
+        region: "us".into(),
+        ..new_node(5)
+    };
+    let name = "eu".into();
+    apply(topology, Command::NameRegion { node: id(1), name });
+    apply(topology, Command::AddNode { node });
+    let replicas = vec![("us".into(), 1)];
+    apply(topology, Command::SetRegionReplicas { replicas });
+    let partition = PartitionId::new(0);
+    let nodes = [1, 2, 3, 5].map(id).into();
+    let plan = Command::ApplyPlan {
+        based_on: topology.layout(),
+        wanted: vec![TargetPlacement { partition, nodes }],
+    };
+    apply(topology, plan);
+    apply(topology, Command::Begin { partition });
+    assert_eq!(case.stop(&[5]), [""; 0]);
+
+    case.create("orders", r#"{"write_consistency":"each-quorum"}"#);
+    let expected = "Writes of namespace orders at its level `each-quorum` would fail in partition 0. To \
+        allow the stop, lower the level for its duration with `ringwood namespace set orders \
+        --write-consistency quorum`.";
+    assert_eq!(case.stop(&[5]), [expected]);
 }

@@ -6,7 +6,8 @@ use utoipa::ToSchema;
 /// Whether some nodes can stop together.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct CanStopReply {
-    /// Whether all their partitions and shards, and the metadata group, keep a quorum.
+    /// Whether all their partitions and shards, and the metadata group, keep a quorum, and every namespace
+    /// can still meet its default consistency levels.
     pub can_stop: bool,
     /// The names of the nodes.
     pub nodes: Vec<String>,
@@ -14,12 +15,13 @@ pub struct CanStopReply {
     pub risks: Vec<QuorumRisk>,
 }
 
-/// Partitions or shards that would have no quorum for the same reason, or the metadata group.
+/// Partitions or shards that would have no quorum for the same reason, the metadata group, or a namespace
+/// whose default consistency level would fail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuorumRisk {
-    /// `partitions`, `shards` or `metadata`.
+    /// `partitions`, `shards`, `metadata` or `level`.
     pub kind: String,
-    /// The namespace of the shards.
+    /// The namespace of the shards or of the level.
     pub namespace: Option<String>,
     /// The numbers of the partitions or shards.
     pub ids: Vec<u16>,

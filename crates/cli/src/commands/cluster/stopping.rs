@@ -24,9 +24,10 @@ const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Check that nodes can stop without the loss of a quorum.
 ///
-/// The check covers the partitions, the shards and the metadata group. A replica does not count while
-/// it is rebuilding, damaged or catching up, or while its node is in maintenance. The command exits with
-/// 0 if the nodes can stop together. Otherwise it lists what would have no quorum, and exits with 4.
+/// The check covers the partitions, the shards, the metadata group, and the namespaces whose default level
+/// is `all` or `each-quorum`. A replica does not count while it is rebuilding, damaged or catching up, or
+/// while its node is in maintenance. The command exits with 0 if the nodes can stop together. Otherwise it
+/// lists what would fail, and exits with 4.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

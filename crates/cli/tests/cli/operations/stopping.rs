@@ -122,6 +122,39 @@ fn maintenance_hands_over_and_silences_the_node_until_it_ends() {
 
 #[test]
 #[ignore = "slow"]
+fn default_level_all_forbids_a_stop_and_is_reported_during_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let [first, _second, mut third] = start_nodes(directory.path(), "8", &[]);
+    await_complete(&first);
+    must(&first, "cluster can-stop n2 --wait");
+    must(&first, "namespace create orders --write-consistency all");
+    wait_until("the refusal names only the level", || {
+        let refused = first.run(&["-o", "json", "cluster", "can-stop", "n2"]);
+        assert_eq!(refused.code, 4, "{refused:?}");
+        refused.json()["risks"][0]["kind"] == "level"
+    });
+    let refused = first.run(&["cluster", "maintenance", "n2", "--for", "10m"]);
+    assert!(refused.err.contains("n2 cannot stop"), "{refused:?}");
+
+    must(&first, "cluster maintenance n2 --for 10m --force");
+    third.kill();
+    let is_reported = || {
+        let findings = http::ask(&first.url, "/v1/cluster/findings").unwrap();
+        let mut findings = findings["findings"].as_array().unwrap().iter();
+        findings.any(|one| one["kind"] == "level_unavailable" && one["severe"] == true)
+    };
+    wait_until("the failing level is reported", is_reported);
+    assert_ne!(first.run(&["put", "-n", "orders", "key", "value"]).code, 0);
+    must(
+        &first,
+        "namespace set orders --write-consistency quorum --yes",
+    );
+    assert!(!is_reported());
+    must(&first, "put -n orders key value");
+}
+
+#[test]
+#[ignore = "slow"]
 fn peer_secret_changes_one_node_at_a_time() {
     const OLD: &str = "the secret until today";
     const NEW: &str = "the secret from now on";
