@@ -31,7 +31,7 @@ pub(crate) struct Cache {
 
 pub(crate) struct Cached {
     pub(crate) entry: Entry,
-    /// The id of a strong namespace. Its revisions start again if it is dropped and recreated.
+    /// The id of a strong namespace. Another one that takes its name can have keys with the same revisions.
     pub(crate) namespace_id: Option<u64>,
     pub(crate) stamp: Stamp,
 }

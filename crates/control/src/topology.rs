@@ -46,6 +46,7 @@ mod encode;
 mod feature;
 #[cfg(feature = "testing")]
 mod fixtures;
+mod floors;
 mod group;
 mod home;
 #[cfg(feature = "plant")]
@@ -77,7 +78,10 @@ pub use encode::Unreadable;
 pub use feature::{BASELINE_PROTOCOL, Feature};
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
-pub use group::{GROUPS_MAX, Generation, Group, GroupId, GroupMember, StandaloneShards, Survivor};
+pub use floors::GenerationFloors;
+pub use group::{
+    GROUPS_MAX, Generation, Group, GroupId, GroupMember, Seal, StandaloneShards, Survivor,
+};
 pub use home::{Home, HomeRefusal};
 pub use maintenance::MaintenanceWindows;
 pub use model::{

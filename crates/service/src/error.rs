@@ -351,9 +351,13 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::NamespaceExists { .. } => Code::NamespaceExists,
         Refused::UnknownNamespace { .. } => Code::NamespaceNotFound,
         Refused::DefaultNamespace => Code::NamespaceProtected,
-        Refused::NamespacesExhausted | Refused::TooManyGroups { .. } => Code::NamespacesExhausted,
+        Refused::NamespacesExhausted
+        | Refused::NameExhausted
+        | Refused::TrashFull
+        | Refused::TooManyGroups { .. } => Code::NamespacesExhausted,
         Refused::NamespaceChanged { .. }
         | Refused::AnotherGeneration { .. }
+        | Refused::RevisionsWouldFall
         | Refused::SettingsChanged => Code::ChangedMeanwhile,
         Refused::NotUpgraded { .. } => Code::UpgradeRequired,
         Refused::InvalidSettings => Code::SettingsInvalid,

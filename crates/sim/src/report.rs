@@ -133,6 +133,8 @@ pub struct Report {
     pub tokens_spread: u64,
     /// Times that the clients' namespace came back from the trash.
     pub undrops: u64,
+    /// Shards whose present generation has renewed an earlier one.
+    pub renewed_shards: u64,
     /// Uploads of large values that their clients abandoned.
     pub large_abandoned: u64,
     /// Acknowledged changes of a session's TTL.

@@ -180,7 +180,7 @@ fn dropped_namespaces_come_back_whole_despite_moves_and_wrong_clocks() {
         mix.crash_every = 3 * SECOND;
     };
     assert_reached(eventual, |report| report.undrops.min(report.leaps));
-    assert_reached(strong, |report| report.undrops);
+    assert_reached(strong, |report| report.undrops.min(report.renewed_shards));
 }
 
 #[test]

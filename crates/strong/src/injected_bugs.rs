@@ -63,6 +63,10 @@ pub enum Plant {
     LeaverDeletesEarly,
     /// A group accepts messages from an older generation.
     OldGenerationHeard,
+    /// A leader keeps serving after it has logged the seal of a renewal.
+    SealedLeaderServes,
+    /// A founder of a renewed generation starts from a copy that lacks the seal.
+    UnsealedCopyFounds,
     /// A resting group does not wake when its leader restarts.
     RestsThroughRestart,
     /// A leader whose disk stalls does not step down.

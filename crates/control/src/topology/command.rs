@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::doubt::Doubt;
-use super::group::{Generation, Group, GroupId, GroupMember, Survivor};
+use super::group::{Generation, Group, GroupId, GroupMember, Seal, Survivor};
 use super::home::Home;
 use super::model::Settings;
 pub use super::refusal::Refused;
@@ -476,6 +476,23 @@ pub enum Command {
         group: GroupId,
         /// The generation to end.
         generation: Generation,
+    },
+    /// Asks the serving shards of a namespace that are below `generation` to continue in it, without a loss.
+    /// This aborts their unfinished splits.
+    BeginRenewal {
+        /// The strong namespace.
+        namespace: NamespaceId,
+        /// The lowest generation that its shards should have.
+        generation: Generation,
+    },
+    /// Starts the generation that a group was asked for, after its leader has committed the seal.
+    FinishRenewal {
+        /// The group.
+        group: GroupId,
+        /// The end of the current generation.
+        seal: Seal,
+        /// The voters at the seal, which found the next generation.
+        voters: Vec<GroupMember>,
     },
     /// Gives a serving shard two filling children in its next generation.
     BeginSplit {

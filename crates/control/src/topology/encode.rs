@@ -17,7 +17,8 @@
 //! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
 //! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Format 12 begins
 //! with protocol 14, and adds merges to the commands and the tables. Format 14 begins with protocol 16.
-//! It adds the commands for refills and the trash, and appends `doubts`. Each command and
+//! It adds the commands for refills and the trash, and appends `doubts`. Format 16 begins with protocol 18.
+//! It adds the commands for renewals, and appends `renewals`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -66,6 +67,7 @@ const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_SPLITS: u8 = 11;
 const FORMAT_WITH_MERGES: u8 = 12;
 const FORMAT_WITH_DOUBTS: u8 = 14;
+const FORMAT_WITH_RENEWALS: u8 = 16;
 const NEWEST_FORMAT: u8 = Release::NEWEST.metadata_format;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
@@ -133,6 +135,7 @@ impl Command {
             | Self::AddDoubts { .. }
             | Self::AcceptDoubts { .. }
             | Self::FreezeGroup { .. } => FORMAT_WITH_DOUBTS,
+            Self::BeginRenewal { .. } | Self::FinishRenewal { .. } => FORMAT_WITH_RENEWALS,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
             Self::Trash { .. }
             | Self::Stage {
@@ -214,6 +217,9 @@ impl Topology {
         }
         if format >= FORMAT_WITH_DOUBTS {
             write_values(self.doubts().iter(), &mut to);
+        }
+        if format >= FORMAT_WITH_RENEWALS {
+            groups::write_renewals(&self.groups, &mut to);
         }
         to.into_vec()
     }
@@ -298,6 +304,9 @@ impl Topology {
             FORMAT_WITH_DOUBTS.. => Encoded::read(from)?,
             _ => Vec::new(),
         };
+        if format >= FORMAT_WITH_RENEWALS {
+            groups::read_renewals(from, &mut groups)?;
+        }
         let incarnations = (first_incarnation, next_incarnation);
         Some(Self {
             cluster,
@@ -433,6 +442,8 @@ encoded_variants!(Command {
     97 => ReadyToMerge { group, child, index, fence },
     110 => Stage { register, revision, value, step },
     111 => Trash { step },
+    240 => BeginRenewal { namespace, generation },
+    241 => FinishRenewal { group, seal, voters },
 });
 
 encoded_variants!(Refused {
@@ -485,6 +496,9 @@ encoded_variants!(Refused {
     80 => Home { why },
     90 => Split { why },
     110 => Staging { why },
+    240 => RevisionsWouldFall {},
+    241 => NameExhausted {},
+    242 => TrashFull {},
 });
 
 encoded_variants!(TokenRefusal {

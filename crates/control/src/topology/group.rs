@@ -48,13 +48,24 @@ impl fmt::Display for GroupId {
     }
 }
 
+/// A committed log entry of a generation that has ended for a renewal. No entry from this one on changes the
+/// shard, so every copy that has it reaches the same state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    /// The index of the entry.
+    pub index: u64,
+    /// Its term.
+    pub term: u64,
+}
+
 /// One unbroken history of a group. A group starts a later generation when it may have lost
-/// committed entries: after a restore, a recovery or an accepted loss.
+/// committed entries: after a restore, a recovery or an accepted loss. It also does so to exceed the
+/// [floor](super::GenerationFloors) of a name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(u16);
 
 impl Generation {
-    /// The generation of a new namespace.
+    /// The generation of a new namespace with an unused name.
     pub const FIRST: Self = Self(0);
     /// The highest generation. Raft encodes only indexes below 2^63.
     pub const LAST: Self = Self((1 << 15) - 1);
@@ -135,6 +146,10 @@ pub struct Group {
     pub region: Home,
     /// The current generation. Members of earlier generations are ignored.
     pub generation: Generation,
+    /// The generation to which the group has been asked to renew itself.
+    pub renewal: Option<Generation>,
+    /// The end of the previous generation, if the current one has renewed it.
+    pub seal: Option<Seal>,
     /// The voters of the generation's first configuration. The list is empty after the recovery of a
     /// region, until a survivor is chosen.
     pub founders: Vec<GroupMember>,
@@ -161,16 +176,25 @@ pub struct Group {
 impl Group {
     /// Returns whether `member` starts this generation with [`founders`](Self::founders) as its
     /// configuration, if it has no copy of this generation yet. It starts from its copy of an
-    /// earlier generation if it has one, and empty otherwise.
+    /// earlier generation if it is the only founder, and empty otherwise. After a renewal, it starts only
+    /// from a copy that has the [`seal`](Self::seal).
     #[must_use]
     pub fn may_found(&self, member: GroupMember) -> bool {
         self.founders.contains(&member) && !self.former_founders.contains(&member.node)
     }
 
-    /// Returns whether the group has reported that its voters are its target.
+    /// Returns whether an accepted loss has started this generation, which has not reported yet.
+    #[must_use]
+    pub fn is_forced(&self) -> bool {
+        self.seal.is_none() && self.reported_epoch == Epoch::default()
+    }
+
+    /// Returns whether the group has reported that its voters are its target, and awaits no renewal.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.reported_epoch >= self.target_since && same_members(&self.voters, &self.target)
+        self.renewal.is_none()
+            && self.reported_epoch >= self.target_since
+            && same_members(&self.voters, &self.target)
     }
 
     /// Returns whether the group has members in several regions.

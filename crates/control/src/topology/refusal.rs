@@ -10,6 +10,7 @@ use super::region::RegionRefusal;
 use super::shard_table::SplitRefusal;
 use super::staging::StagingRefusal;
 use super::token::TokenRefusal;
+use super::trash::Trash;
 
 /// The reason why a command was rejected. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -280,7 +281,7 @@ pub enum Refused {
     },
     /// The cluster would have more than [`GROUPS_MAX`] groups.
     #[error(
-        "strong namespaces may have {GROUPS_MAX} shards in total, and {existing} exist; choose fewer shards, or drop a strong namespace"
+        "strong namespaces may have {GROUPS_MAX} shards in total, and {existing} exist, including those in the trash; choose fewer shards, or delete a strong namespace with `ringwood namespace purge` or `drop --purge`"
     )]
     TooManyGroups {
         /// The number of groups that exist.
@@ -303,6 +304,22 @@ pub enum Refused {
         "a shard would exceed generation 32767; choose a smaller margin, or export the data and import it into a new namespace"
     )]
     GenerationsExhausted,
+    /// An undrop would give a name to shards whose generation does not exceed its floor.
+    #[error(
+        "the name has meanwhile reached a later generation, so the revisions of the returning namespace would fall; retry"
+    )]
+    RevisionsWouldFall,
+    /// The floor of a name leaves no generation for another namespace.
+    #[error(
+        "earlier namespaces with this name have used up its generations, so its revisions cannot rise; choose another name"
+    )]
+    NameExhausted,
+    /// The trash has no room for another entry.
+    #[error(
+        "the trash is full with {} namespaces, so nothing was dropped; delete some with `ringwood namespace purge`, or bypass the trash with `--purge`",
+        Trash::ENTRIES_MAX
+    )]
+    TrashFull,
     /// The command conflicts with the hidden namespaces of a restore.
     #[error("{why}")]
     Staging {

@@ -129,6 +129,8 @@ pub enum AbortReason {
     LossAccepted,
     #[error("the shard to merge had keys or idempotency records")]
     NotEmpty,
+    #[error("an undrop has started a new generation of the shard")]
+    Renewal,
 }
 
 /// The reason why a step of a split is refused.

@@ -111,7 +111,7 @@ pub enum StagingRefusal {
     NotStaged,
     /// The switch would violate `staging-3`.
     #[error(
-        "a shard was recovered during the restore, so the restored namespace could repeat its revisions; start the restore again"
+        "a shard was recovered or the name was reused during the restore, so the restored namespace could repeat its revisions; start the restore again"
     )]
     Outdated,
     /// A split or a merge could violate `staging-3`.

@@ -364,6 +364,15 @@ impl Topology {
                 voters,
             } => self.record_voters(*group, *generation, *index, *epoch, voters),
             Command::FreezeGroup { group, generation } => self.freeze_group(*group, *generation),
+            Command::BeginRenewal {
+                namespace,
+                generation,
+            } => self.begin_renewal(*namespace, *generation),
+            Command::FinishRenewal {
+                group,
+                seal,
+                voters,
+            } => self.finish_renewal(*group, *seal, voters),
             Command::ForceGroup {
                 group,
                 generation,

@@ -9,8 +9,8 @@
 //! - `trash-1`: an entry expires only once a majority of the clocks has passed its period, which starts
 //!   at a time that a majority had not passed.
 //! - `trash-2`: a step that deletes entries never deletes a namespace that has left the trash.
-//! - `trash-3`: the trash is bounded, and gives way to the shards of other namespaces. The oldest entry
-//!   that helps goes first.
+//! - `trash-3`: the trash is bounded, and no count deletes an entry. A limit refuses the drop or the new
+//!   shard that would exceed it.
 //! - `trash-4`: an undropped namespace has all its acknowledged writes, and none of its tokens. It can
 //!   take over the tokens of the namespace that it replaces.
 
@@ -62,9 +62,9 @@ pub struct Removal {
 pub enum RemovalCause {
     /// The period has ended.
     Expired,
-    /// The trash had too many entries or shards.
+    /// The trash had too many entries or shards, in a cluster without [`Feature::KeptTrash`].
     TrashFull,
-    /// Other namespaces needed the room for their shards.
+    /// Other namespaces needed the room for their shards, in such a cluster.
     ShardLimit,
     /// A node was short of disk space.
     DiskSpace,
@@ -174,10 +174,9 @@ impl TrashStep {
 impl Trash {
     /// The name of the register.
     pub const REGISTER: &str = "trash";
-    /// The most entries. Only a restore that replaces more namespaces exceeds it, until the next drop.
-    pub const ENTRIES_MAX: usize = 64;
-    /// The most shards of all entries but the one with the most shards. The same exception applies.
-    pub const SHARDS_MAX: usize = 256;
+    /// The number of entries at which a drop is refused. It equals the default limit on namespaces, so all
+    /// of them fit. A restore is never refused, and can exceed it.
+    pub const ENTRIES_MAX: usize = 1024;
 
     /// Returns the entry of a namespace.
     #[must_use]

@@ -10,6 +10,7 @@ mod cluster;
 mod commands;
 mod doubts;
 mod features;
+mod floors;
 mod groups;
 mod histories;
 mod history;

@@ -25,7 +25,7 @@ pub fn drop_new(id: NamespaceId) -> Command {
 }
 
 /// Returns the command that creates a namespace, which is eventual if it has no shards.
-fn create(name: &str, shards: u16) -> Command {
+pub fn create(name: &str, shards: u16) -> Command {
     let name = name.into();
     let policy = Box::default();
     match shards {
@@ -95,25 +95,42 @@ fn register_has_a_stable_format() {
 
 #[test]
 #[ignore = "slow"]
-fn trash_3_thousand_drops_leave_a_bounded_topology() {
+fn trash_3_full_trash_refuses_a_drop_and_deletes_nothing() {
     let mut cluster = Cluster::new(1);
     cluster.must(set_period(1));
-    let visible = cluster.topology.namespaces().iter().count();
-    let dropped = Vec::from_iter((0..1000).map(|round| create_and_drop(&mut cluster, round % 2)));
-    assert_eq!(entries(&cluster), dropped[1000 - Trash::ENTRIES_MAX..]);
-    let topology = &cluster.topology;
-    assert_eq!(
-        topology.namespaces().iter().count(),
-        visible + Trash::ENTRIES_MAX
-    );
-    assert_eq!(topology.groups().len(), Trash::ENTRIES_MAX / 2);
-    assert_eq!(topology.trash().evictions, 936);
-    assert!(topology.find_register(Trash::REGISTER).unwrap().value.len() < 4096);
+    let shards = |round| u16::from(round % 16 == 0);
+    let rounds = 0..Trash::ENTRIES_MAX;
+    let dropped = Vec::from_iter(rounds.map(|round| create_and_drop(&mut cluster, shards(round))));
+    let last = cluster.must(create("last", 0)).namespace.unwrap();
+    assert_eq!(cluster.refuses(drop_new(last)), Refused::TrashFull);
+    assert_eq!(entries(&cluster), dropped);
+
+    let step = TrashStep::Purge {
+        ids: vec![dropped[7]],
+        cause: None,
+    };
+    cluster.must(Command::Trash { step });
+    cluster.must(drop_new(last));
+    assert_eq!(cluster.topology.trash().evictions, 0);
 }
 
 #[test]
-fn trash_3_oldest_shards_give_way() {
+fn trash_3_shards_in_the_trash_count_towards_the_limit() {
     let mut cluster = Cluster::new(256);
+    cluster.must(set_period(1));
+    let dropped = [0, 256, 256, 256].map(|shards| create_and_drop(&mut cluster, shards));
+    for number in 3..GROUPS_MAX / 256 {
+        cluster.must_quietly(create(&format!("n{number}"), 256));
+    }
+    let refused = cluster.refuses(create("last", 1));
+    assert_eq!(refused, Refused::TooManyGroups { existing: 4096 });
+    assert_eq!(entries(&cluster), dropped);
+}
+
+#[test]
+fn oldest_shards_give_way_as_on_the_members_of_an_earlier_release() {
+    let mut cluster = Cluster::new(256);
+    cluster.topology = cluster.topology.limited_to(17);
     cluster.must(set_period(1));
     let dropped = [0, 256, 256].map(|shards| create_and_drop(&mut cluster, shards));
     assert_eq!(entries(&cluster), dropped);

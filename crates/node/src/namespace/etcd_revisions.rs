@@ -1,7 +1,7 @@
 //! [`EtcdRevisions`]: the stored state that decides which revisions etcd's clients see.
 //!
 //! A revision numbers a change in a shard of a strong namespace. A shard's revisions jump by 2^48
-//! with each new *generation* of the shard, and start again in a new namespace. etcd's clients need
+//! with each new *generation* of the shard, and thus whenever its name is reused. etcd's clients need
 //! revisions that only rise under one namespace name, and some keep only 14 digits or 32 bits.
 //!
 //! Each namespace therefore has a [`RevisionMap`], which translates the shard's revisions into the

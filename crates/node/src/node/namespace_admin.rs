@@ -106,6 +106,7 @@ impl NodeInner {
         let shards = self.catalog.standalone_shards();
         let first = Topology::bootstrap(self.origin(me, cluster))
             .with_groups(&shards, self.catalog.highest_generation())
+            .with_floors(&self.catalog.floors())
             .with_trash(&self.trash.stored.load());
         match self.upgrade_hold.held() {
             Some(protocol) => first.held_at(protocol),
@@ -244,7 +245,13 @@ impl NamespaceAdmin<'_> {
         catalog.check_new(name, &policy, limits.namespaces_max)?;
         self.check(name, &policy)?;
         self.upgrade_format_for(&policy)?;
-        catalog.create(store, name, policy, generation, limits.namespaces_max)
+        let (count_max, is_upgraded) = (limits.namespaces_max, self.is_upgraded());
+        catalog.create(store, name, policy, generation, count_max, is_upgraded)
+    }
+
+    /// Returns whether this standalone node keeps generation floors, and counts the shards in its trash.
+    fn is_upgraded(self) -> bool {
+        self.shared.upgrade_hold.protocol() >= Feature::GenerationFloors.protocol()
     }
 
     /// Changes a namespace's policy.
@@ -289,7 +296,9 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NamespaceInDoubt`] until the node is reopened. After any other error the
     /// namespace is unchanged.
     pub fn remove(self, name: &str) -> Result<(), NodeError> {
-        self.shared.catalog.drop(&self.shared.store, name)?;
+        self.shared
+            .catalog
+            .drop(&self.shared.store, name, self.is_upgraded())?;
         self.shared.tokens().on_namespace_dropped();
         Ok(())
     }

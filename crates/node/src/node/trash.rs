@@ -188,17 +188,32 @@ impl Node {
         self.change_topology_locally(None, &|before| Ok(before.after_trash(step)))
     }
 
+    /// Durably raises the shards of a standalone node's namespace to `generation`. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// As [`change_trash_locally`](Self::change_trash_locally).
+    pub fn renew_locally(
+        &self,
+        id: NamespaceId,
+        generation: Generation,
+    ) -> Result<Result<(), Refused>, NodeError> {
+        self.change_topology_locally(None, &|before| {
+            Ok(Ok(before.with_generation(id, generation)))
+        })
+    }
+
     /// Returns the step that is due on a standalone node. In a cluster, the leader proposes it.
     #[must_use]
     pub fn due_local_trash_step(&self) -> Option<TrashStep> {
         let reached = self.confirmed_time()?.reached;
         let strong = self.shared.catalog.standalone_shards();
-        // Every step makes room for the shards of a new namespace.
-        if strong
-            .iter()
-            .map(|one| usize::from(one.shards))
-            .sum::<usize>()
-            > GROUPS_MAX
+        // While an upgrade is held, every step makes room for the shards of a new namespace.
+        if !self.supports(Feature::KeptTrash)
+            && strong
+                .iter()
+                .map(|one| usize::from(one.shards))
+                .sum::<usize>()
+                > GROUPS_MAX
         {
             return Some(TrashStep::Expire { reached });
         }

@@ -20,12 +20,14 @@
 //! "namespace/" id u32 big-endian → JSON {"name", "policy", optional "generation" and "predecessor"}
 //! "next-namespace"               → id u32 little-endian
 //! "highest-generation"           → u16 little-endian, or absent for the first generation
+//! "generation-floors"            → the encoded floors of the names, or absent until a namespace loses its name
 //! ```
 //! The generations describe the strong namespaces of a standalone node. In a cluster, the topology
 //! describes their groups.
 
 mod adopt;
 mod dropped;
+mod floors;
 mod initial;
 mod names;
 
@@ -35,9 +37,9 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_control::topology::{
-    self, GROUPS_MAX, Generation, StandaloneShards, is_in_trash, staged_name,
+    self, GROUPS_MAX, Generation, GenerationFloors, StandaloneShards, is_in_trash, staged_name,
 };
 use ringwood_lsm::{Batch, Db, Durability, Keyspace, ReadOptions};
 use ringwood_types::NamespaceId;
@@ -77,6 +79,8 @@ pub(crate) struct Catalog {
     next: Mutex<NamespaceId>,
     /// The highest generation that this node has used while standalone. Changed under that lock.
     highest_generation: AtomicU16,
+    /// The stored floors of a standalone node. Changed under that lock.
+    floors: ArcSwapOption<GenerationFloors>,
     changes: AtomicU64,
     /// When this node last deleted a namespace from the trash, in Unix milliseconds.
     last_purge: AtomicU64,
@@ -97,6 +101,7 @@ impl Catalog {
             names: ArcSwap::from_pointee(names),
             next: Mutex::new(NamespaceId::new(next)),
             highest_generation: AtomicU16::new(u16::from_le_bytes(highest)),
+            floors: ArcSwapOption::from_pointee(floors::load(system)?),
             changes: AtomicU64::new(0),
             last_purge: AtomicU64::new(0),
         })
@@ -133,6 +138,7 @@ impl Catalog {
             names: ArcSwap::from_pointee(names),
             next: Mutex::new(NamespaceId::MAX),
             highest_generation: AtomicU16::new(0),
+            floors: ArcSwapOption::empty(),
             changes: AtomicU64::new(0),
             last_purge: AtomicU64::new(0),
         })
@@ -273,7 +279,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Creates a namespace. A strong one gets at least the generation `generation`.
+    /// Creates a namespace. A strong one gets at least the generation `generation`. Without `is_upgraded`,
+    /// the floor of the name and the shards in the trash do not count.
     pub(crate) fn create(
         &self,
         store: &PartitionStore,
@@ -281,19 +288,20 @@ impl Catalog {
         policy: Policy,
         generation: Generation,
         count_max: usize,
+        is_upgraded: bool,
     ) -> Result<Arc<Namespace>, NodeError> {
         let mut next = self.lock();
         self.check_new(name, &policy, count_max)?;
         let counted = self
             .list()
             .into_iter()
-            .filter(|one| !is_in_trash(&one.name));
+            .filter(|one| is_upgraded || !is_in_trash(&one.name));
         let groups = counted.filter_map(|one| Some(shards_of(&one)?.shards));
         let groups: usize = groups.chain([policy.shard_count()]).map(usize::from).sum();
         if policy.is_strong() && groups > GROUPS_MAX {
             return Err(NodeError::UnsupportedPolicy {
                 field: "shards",
-                why: "strong namespaces may have 4096 shards in total; choose fewer, or drop a strong namespace",
+                why: "strong namespaces may have 4096 shards in total, including those in the trash; choose fewer, or delete a strong namespace with `ringwood namespace purge` or `drop --purge`",
             });
         }
         let id = *next;
@@ -301,12 +309,19 @@ impl Catalog {
         let following = following.ok_or(NodeError::NamespacesExhausted)?;
         let mut batch = Batch::new();
         put_next(store.system(), &mut batch, following)?;
-        let generation = (generation.for_new_namespace(self.highest_generation()))
+        let mut generation = (generation.for_new_namespace(self.highest_generation()))
             .ok_or(NodeError::UnsupportedPolicy {
                 field: "mode",
                 why: "all generations are used up; export the data and import it into a new namespace",
             })?;
-        if generation != Generation::FIRST {
+        if is_upgraded && policy.is_strong() {
+            let unused = self.floors_at(id).first_unused(name);
+            generation = generation.max(unused.map_err(|_| NodeError::UnsupportedPolicy {
+                field: "mode",
+                why: "earlier namespaces with this name have used up its generations, so its revisions cannot rise; choose another name",
+            })?);
+        }
+        if generation > self.highest_generation() {
             let bytes = generation.get().to_le_bytes();
             batch.put(store.system().id(), HIGHEST_GENERATION, &bytes)?;
         }
@@ -346,20 +361,42 @@ impl Catalog {
         Ok(new)
     }
 
-    pub(crate) fn drop(&self, store: &PartitionStore, name: &str) -> Result<(), NodeError> {
+    /// Deletes a namespace of a standalone node. If `is_upgraded`, it raises the floor of the name.
+    pub(crate) fn drop(
+        &self,
+        store: &PartitionStore,
+        name: &str,
+        is_upgraded: bool,
+    ) -> Result<(), NodeError> {
         if name == DEFAULT_NAMESPACE {
             return Err(NodeError::DefaultNamespace);
         }
-        let _changing = self.lock();
+        let next = self.lock();
         let namespace = self.find(name)?;
         namespace.check_alive()?;
         namespace.policy.check_unprotected(name, "dropped")?;
-        self.remove(store, &namespace)
+        let mut batch = Batch::new().allow_on_full_disk();
+        if !is_upgraded {
+            return self.remove(store, &namespace, batch);
+        }
+        let mut floors = self.floors_at(*next);
+        if namespace.policy.is_strong() {
+            floors.release(name, namespace.id, namespace.generation);
+        }
+        floors::put(store.system(), &mut batch, &floors)?;
+        self.remove(store, &namespace, batch)?;
+        self.floors.store(Some(Arc::new(floors)));
+        Ok(())
     }
 
-    fn remove(&self, store: &PartitionStore, namespace: &Namespace) -> Result<(), NodeError> {
+    /// Deletes a namespace and its keys, atomically with `batch`.
+    fn remove(
+        &self,
+        store: &PartitionStore,
+        namespace: &Namespace,
+        mut batch: Batch,
+    ) -> Result<(), NodeError> {
         let name = &namespace.name;
-        let mut batch = Batch::new().allow_on_full_disk();
         batch.delete(store.system().id(), &key_of(namespace.id))?;
         store.drop_namespace(namespace, &mut batch)?;
         if is_in_trash(name) {

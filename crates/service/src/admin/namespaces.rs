@@ -253,6 +253,7 @@ impl<'a> Namespaces<'a> {
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_PROTECTED`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
+    /// `NAMESPACES_EXHAUSTED` if the trash is full.
     pub async fn remove(
         self,
         context: &RequestContext<'_>,
@@ -442,6 +443,13 @@ impl<'a> Namespaces<'a> {
         generation: Generation,
         home: Option<Home>,
     ) -> Result<Arc<Namespace>> {
+        // The first record of etcd's revisions assumes that clients have seen every raised generation.
+        if policy.is_strong()
+            && let Ok(snapshot) = ClusterSnapshot::take(self.backend).await
+            && snapshot.topology.floors().get(&name).is_some()
+        {
+            self.record_etcd_revisions(None).await?;
+        }
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
             return self

@@ -1,6 +1,7 @@
 //! Takes namespaces out of the trash, and deletes them there. `ringwood-admin` lists the trash.
 
 pub(crate) mod cleanup;
+mod renewal;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{EventRow, NamespaceReply, PurgeReply, UndropBody};
@@ -29,8 +30,8 @@ impl DroppedNamespaces<'_> {
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACE_PROTECTED`,
-    /// `NAMESPACES_EXHAUSTED`, `PARAMETER_INVALID`, `UPGRADE_REQUIRED`, `CHANGED_MEANWHILE` or
-    /// `CLUSTER_UNDECIDED`.
+    /// `NAMESPACES_EXHAUSTED`, `PARAMETER_INVALID`, `UPGRADE_REQUIRED`, `CHANGED_MEANWHILE`,
+    /// `CLUSTER_UNDECIDED`, or `UNAVAILABLE` if a shard cannot renew its generation in time.
     pub async fn undrop(
         self,
         context: &RequestContext<'_>,
@@ -45,7 +46,13 @@ impl DroppedNamespaces<'_> {
         }
         let id = self.find(name, body.id).await?[0];
         let new_name = body.new_name.as_deref().unwrap_or(name);
-        let is_taken = self.backend.node.namespace(new_name).is_ok();
+        let holder = self
+            .backend
+            .node
+            .namespace(new_name)
+            .ok()
+            .map(|one| one.id());
+        let is_taken = holder.is_some();
         if is_taken && !body.replace {
             let detail = format!(
                 "namespace {new_name:?} exists, so nothing was changed; choose another name with \
@@ -53,6 +60,22 @@ impl DroppedNamespaces<'_> {
             );
             return Err(ServiceError::new(Code::NamespaceExists, detail));
         }
+        // Ids rise, so only an undrop gives the name to a namespace that is older than its newest entry.
+        if body.id.is_none() && new_name == name && holder.is_some_and(|holder| holder < id) {
+            let detail = format!(
+                "namespace {name:?} has already come back from the trash, so nothing was changed; to \
+                 replace it with the newest entry anyway, add `--id {id}`"
+            );
+            return Err(ServiceError::new(Code::NamespaceExists, detail));
+        }
+        Box::pin(renewal::renew(
+            self.backend,
+            context,
+            id,
+            new_name,
+            body.replace,
+        ))
+        .await?;
         let operation = format!("Replacement of namespace {new_name} from the trash");
         let guard = is_taken.then(|| Guard::report(self.backend, context, operation));
         let undrop = self.backups.update_and_stage(|ledger| {

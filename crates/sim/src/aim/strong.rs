@@ -48,6 +48,13 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             mix.strong = Some(strong);
             return mix.with_splits().with_past();
         }
+        Bug::SealedLeaderServes => {
+            (mix.trash, strong.transactors, strong.keys) = (true, 8, 8);
+        }
+        Bug::UnsealedCopyFounds => {
+            (mix.trash, mix.faults_for) = (true, 10 * SECOND);
+            strike(&mut strong, LeaderFault::Restart);
+        }
         Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),
         Bug::NoDeduplication | Bug::FailureNotRecorded => strong.idempotent = 1.0,
         Bug::FollowerExpiresKey => {

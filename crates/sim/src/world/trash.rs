@@ -3,6 +3,9 @@
 //! The clients' own checks then show that the namespace has kept its writes and its order of revisions
 //! (`trash-4`). A second namespace stays in the trash, and no wrong clock may end its period (`trash-1`).
 //! After the faults, a third one must expire on every node.
+//!
+//! The operator also renews the generation of a strong namespace, as an undrop does. It does so even while the
+//! namespace serves, because a node with an outdated view can still write to a dropped one (`renewal-3`).
 
 use ringwood_control::topology::{Command, Feature, Topology, TrashStep};
 use ringwood_node::{Cluster, Node, Policy};
@@ -26,11 +29,14 @@ const FINAL_PERIOD_MS: u64 = 2000;
 const BYSTANDER: &str = "bystander";
 const EXPIRING: &str = "expiring";
 const TICK: Moment = 250 * MILLI;
+/// The ticks between renewals.
+const RENEWAL_TICKS: u64 = 8;
 
 #[derive(Default)]
 pub(crate) struct TrashOperator {
     /// Whether the clients' namespace was in the trash at the last tick.
     was_dropped: bool,
+    ticks: u64,
 }
 
 impl Workload for TrashOperator {
@@ -62,6 +68,15 @@ impl Workload for TrashOperator {
             sim.log(|| format!("the operator proposes {command:?}"));
             control.propose(sim, command);
         }
+        self.ticks += 1;
+        // The checks of backups assume that only a loss starts a generation.
+        if self.ticks.is_multiple_of(RENEWAL_TICKS)
+            && !sim.mix.backups
+            && let Some(command) = sim.nodes.topology().and_then(renewal)
+        {
+            sim.log(|| format!("the operator proposes {command:?}"));
+            control.propose(sim, command);
+        }
         sim.schedule(TICK, Event::ChangeTrash);
     }
 }
@@ -78,6 +93,8 @@ impl TrashOperator {
             );
         }
         let is_dropped = entry(topology, clients_namespace(sim)).is_some();
+        let renewed = topology.groups().iter().filter(|one| one.seal.is_some());
+        sim.report.renewed_shards = renewed.count() as u64;
         sim.report.undrops += u64::from(self.was_dropped && !is_dropped);
         self.was_dropped = is_dropped;
     }
@@ -156,6 +173,19 @@ fn create_and_drop(cluster: &Cluster, topology: &Topology, name: &str) -> Option
     let create = |_| cluster.create_namespace(name, &Policy::default());
     let command = cluster.drop_to_trash(name).or_else(create).ok();
     command.filter(|_| entry(topology, name).is_none())
+}
+
+/// Returns the command that renews the shards of the strong namespace, if there is one.
+fn renewal(topology: &Topology) -> Option<Command> {
+    let visible = topology.namespaces().named(strong::NAMESPACE);
+    let id = visible.map(|one| one.id);
+    let namespace = id.or_else(|| entry(topology, strong::NAMESPACE))?;
+    let generation = topology.groups().highest_generation().after(0)?;
+    let command = Command::BeginRenewal {
+        namespace,
+        generation,
+    };
+    topology.check_supported(&command).ok().map(|()| command)
 }
 
 fn undrop(node: &Node, topology: &Topology, name: &str) -> Option<Command> {

@@ -4,7 +4,8 @@
 //! ```text
 //! 1 | effects        changes of the shard that store no new data
 //! 2 | effects        changes of the shard that store new data
-//! 3 | epoch varint   the epoch of the target for the configuration changes that follow
+//! 3 | epoch varint   the epoch of the target for the configuration changes that follow, or
+//!                    2^64 - 1 for the seal of a renewal
 //! ```
 
 use std::sync::Arc;

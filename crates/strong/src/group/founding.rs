@@ -4,13 +4,13 @@
 //! replay of its log, or with a jump of its revisions.
 //!
 //! A *jump* continues an existing copy at a far higher index, so that no revision is issued twice. It
-//! is needed when a group is forced to restart from one surviving copy (a *forced generation*), or
-//! after buffered entries may have been lost (`group-5`). The copy first applies its whole log, which
+//! is needed when a group is forced to restart from one surviving copy (a *forced generation*), for a
+//! renewal, or after buffered entries may have been lost (`group-5`). The copy first applies its whole log, which
 //! can take several batches. It then drops the log, so every watch has to resynchronize.
 
 use std::collections::VecDeque;
 
-use ringwood_control::topology::{self, GroupMember};
+use ringwood_control::topology::{self, Generation, GroupMember, Seal};
 use ringwood_lsm::{Batch, ReadOptions};
 use ringwood_protocol::raft::{Index, Members, Term};
 use ringwood_types::Epoch;
@@ -19,7 +19,7 @@ use super::interface::Config;
 use super::job::{Done, Job};
 use super::replay::{Before, Replay, Step, apply_some, open_shard};
 use crate::format::Slot;
-use crate::injected_bugs::invariant;
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
 use crate::model::{Error, Revision};
 use crate::shard::Shard;
@@ -84,6 +84,26 @@ impl Start {
         let record = first_record(slot, &config.group, config.me);
         let old = store.record(slot, &ReadOptions::default())?;
         Self::jump(store, config, old, record)
+    }
+
+    /// Like [`force`](Self::force), for a renewal. Returns `None` if the copy `old` lacks the `seal`.
+    pub(super) fn renew(
+        store: &Store,
+        config: &Config,
+        old: &CopyRecord,
+        seal: Seal,
+    ) -> Result<Option<Self>, Error> {
+        if old.is_lost() || old.generation != Generation::of_index(seal.index) {
+            return Ok(None);
+        }
+        let old = store.record(old.slot, &ReadOptions::default())?;
+        let is_seal = |one: &Entry| (one.index.get(), one.term.get()) == (seal.index, seal.term);
+        let has_seal = old.applied.is_sealed()
+            || store.unapplied(&old)?.iter().any(is_seal)
+            || is_planted(Plant::UnsealedCopyFounds);
+        has_seal
+            .then(|| Self::force(store, config, old.slot))
+            .transpose()
     }
 
     /// Continues a sole member beyond any revision that it may have issued and lost.

@@ -190,6 +190,14 @@ impl Group {
             Some(record) if !may_found || record.generation >= group.generation => {
                 Copy::Closed(Box::new(record))
             }
+            // INVARIANT renewal-3: a copy without the seal may lack writes, so it waits for a snapshot.
+            Some(record) if let Some(seal) = group.seal => {
+                match Start::renew(store, config, &record, seal)? {
+                    Some(start) => starting(start),
+                    None => Copy::Closed(Box::new(record)),
+                }
+            }
+            None if group.seal.is_some() => Copy::Missing,
             Some(record) if group.founders == [me] && !record.is_lost() => {
                 starting(Start::force(store, config, record.slot)?)
             }

@@ -6,7 +6,7 @@
 //! a split to the topology, and `inspect` describes the copy. `load` writes keys in bulk, outside the log.
 //! `healing` replaces a damaged copy, and `comparison` finds one that differs from the others. `assembly`
 //! builds a snapshot from the rows that several damaged copies supply through `lending`. `changes` reads the
-//! log for backups.
+//! log for backups. `renewal` ends a generation without a loss.
 
 mod assembly;
 mod bulk_link;
@@ -18,6 +18,7 @@ mod leadership;
 mod lending;
 mod load;
 mod peers;
+mod renewal;
 mod serve;
 mod space;
 mod split;

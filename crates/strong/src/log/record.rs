@@ -93,6 +93,14 @@ encoded_fields!(Applied {
 });
 
 impl Applied {
+    /// The epoch that the seal of a renewal logs. It exceeds that of every view, so no leader steers after it.
+    pub(crate) const SEALED: Epoch = Epoch::new(u64::MAX);
+
+    /// Returns whether the generation has ended for a renewal.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.epoch == Self::SEALED
+    }
+
     /// Applies the next entry.
     pub(crate) fn advance(&mut self, entry: &Entry) {
         self.position = Position::of(entry);

@@ -1,4 +1,4 @@
-//! The encoding of groups, and of the homes and learners that earlier formats do not store.
+//! The encoding of groups, and of the homes, learners and renewals that earlier formats do not store.
 //!
 //! # Format
 //! ```text
@@ -6,6 +6,7 @@
 //!        voters | reported index | reported epoch | hosts
 //! homes  for each group, in the order of the groups: home | learners
 //! home   1 | region id u8, or 2 for all regions
+//! renewals  for each group, in the same order: wanted generation? | (index | term of the seal)?
 //! ```
 
 use alloc::collections::BTreeMap;
@@ -14,7 +15,7 @@ use alloc::vec::Vec;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
-use super::super::group::{Generation, Group, GroupId, GroupMember, Survivor};
+use super::super::group::{Generation, Group, GroupId, GroupMember, Seal, Survivor};
 use super::super::home::{Home, HomeRefusal};
 use super::super::state::Groups;
 
@@ -38,6 +39,25 @@ pub(super) fn read_homes(
     Some(())
 }
 
+pub(super) fn write_renewals(groups: &Groups, to: &mut Writer) {
+    for group in groups.iter() {
+        group.renewal.write(to);
+        group.seal.write(to);
+    }
+}
+
+pub(super) fn read_renewals(
+    from: &mut Reader<'_>,
+    groups: &mut BTreeMap<GroupId, Group>,
+) -> Option<()> {
+    for group in groups.values_mut() {
+        (group.renewal, group.seal) = Encoded::read(from)?;
+    }
+    Some(())
+}
+
+encoded_fields!(Seal { index, term });
+
 encoded_fields!(Group {
     id,
     home,
@@ -50,7 +70,9 @@ encoded_fields!(Group {
     reported_index,
     reported_epoch,
     hosts,
-} without { region: Home::default(), learners: Vec::new(), preferred_leader: None });
+} without {
+    region: Home::default(), learners: Vec::new(), preferred_leader: None, renewal: None, seal: None
+});
 
 impl Encoded for Generation {
     fn write(&self, to: &mut Writer) {

@@ -166,4 +166,5 @@ encoded_variants!(AbortReason {
     5 => LeaderChanged {},
     6 => LossAccepted {},
     7 => NotEmpty {},
+    240 => Renewal {},
 });

@@ -2,8 +2,9 @@
 //!
 //! [`Namespaces`] holds the state. An id is never reused, because keys of a dropped namespace may still
 //! be stored under it. The child modules handle hidden namespaces: `staging` those of a restore, and
-//! `trash` those that were dropped.
+//! `trash` those that were dropped. `floors` records the generations of the namespaces that lose their names.
 
+mod floors;
 mod staging;
 mod trash;
 
@@ -166,6 +167,7 @@ impl Topology {
         {
             return Err(Refused::DefaultNamespace);
         }
+        self.release_name(id);
         let dropped = self.namespaces.by_id.remove(&id);
         dropped.ok_or(Refused::UnknownNamespace { id })?;
         self.drop_groups(id);

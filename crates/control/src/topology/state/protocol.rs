@@ -6,6 +6,7 @@
 use super::{Changed, Groups, Topology};
 use crate::topology::command::{Command, Refused};
 use crate::topology::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use crate::topology::floors::GenerationFloors;
 use crate::topology::model::{AutoRebalance, NodeRole, Settings};
 use crate::topology::staging::StagingStep;
 use crate::topology::trash::Trash;
@@ -51,6 +52,9 @@ impl Topology {
         if !self.supports(Feature::Trash) {
             self.registers.remove(Trash::REGISTER);
         }
+        if !self.supports(Feature::GenerationFloors) {
+            self.registers.remove(GenerationFloors::REGISTER);
+        }
         if !self.supports(Feature::AutoRebalance) {
             self.auto_rebalance = AutoRebalance::Off;
         }
@@ -72,11 +76,15 @@ impl Topology {
         }
     }
 
-    pub(super) const fn raise_protocol(&mut self, version: u16) -> Changed {
+    pub(super) fn raise_protocol(&mut self, version: u16) -> Changed {
         if version <= self.protocol || version < FIRST_RECORDED_PROTOCOL {
             return Changed::Nothing;
         }
+        let had_floors = self.supports(Feature::GenerationFloors);
         self.protocol = version;
+        if !had_floors {
+            self.infer_floors();
+        }
         Changed::Something
     }
 }
@@ -103,6 +111,9 @@ impl Command {
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
+            Self::BeginRenewal { .. } | Self::FinishRenewal { .. } => {
+                Some(Feature::GenerationFloors)
+            }
             Self::FreezeGroup { .. } => Some(Feature::AssembledSnapshots),
             Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
             Self::RenewReplicas { .. } => Some(Feature::SelfHealing),

@@ -2,10 +2,11 @@
 //!
 //! [`Groups`] holds the state. The commands are in the child modules: `groups` creates groups and
 //! records their voters, `homes` chooses the regions that vote, and `splits` splits and merges shards
-//! within the limits of `split_budget`.
+//! within the limits of `split_budget`. `renewals` raises the generation of a shard without a loss.
 
 mod groups;
 mod homes;
+mod renewals;
 mod split_budget;
 mod splits;
 

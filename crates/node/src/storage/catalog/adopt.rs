@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_control::topology::{
-    self, Topology, is_hidden, is_in_trash, is_overwritten, replaced_name, staged_name,
+    self, Feature, Topology, is_hidden, is_in_trash, is_overwritten, replaced_name, staged_name,
 };
 use ringwood_lsm::Batch;
 use ringwood_types::NamespaceId;
@@ -54,9 +54,20 @@ impl Catalog {
             return Ok(false);
         }
         let committed = Vec::from_iter(topology.namespaces().iter().cloned());
+        if topology.supports(Feature::GenerationFloors) {
+            self.store_floors(store, topology.floors())?;
+        }
         // INVARIANT staging-2: after a crash in between, the restore still runs and discards the rest.
         self.retain(store, &committed)?;
         let (mut changed, groups) = (self.changed_by(&committed), topology.groups());
+        for known in self.list() {
+            let is_renewed = groups
+                .of(known.id)
+                .any(|one| one.generation != known.generation);
+            if is_renewed && changed.iter().all(|one| one.id != known.id) {
+                changed.push(Namespace::clone(&known));
+            }
+        }
         for one in &mut changed {
             one.generation = groups
                 .of(one.id)
@@ -175,7 +186,10 @@ impl Catalog {
     ) -> Result<(), NodeError> {
         let mut dropped = self.list();
         dropped.retain(|one| committed.iter().all(|other| other.id != one.id));
-        dropped.iter().try_for_each(|one| self.remove(store, one))
+        let batch = || Batch::new().allow_on_full_disk();
+        dropped
+            .iter()
+            .try_for_each(|one| self.remove(store, one, batch()))
     }
 }
 

@@ -312,12 +312,12 @@ async fn revisions_rise_and_watchers_list_again_after_each_restore_and_undrop() 
                 )
                 .await
             }
-            "undrop" => assert_eq!(
-                http.json("POST", "/v1/trash/etcd/undrop", &json!({"replace": true}))
-                    .await
-                    .status,
-                200
-            ),
+            "undrop" => {
+                let trash = http.get("/v1/trash").await.json();
+                let body = json!({"id": trash["namespaces"][0]["id"], "replace": true});
+                let reply = http.json("POST", "/v1/trash/etcd/undrop", &body).await;
+                assert_eq!(reply.status, 200);
+            }
             "purge" => {
                 for path in ["/v1/trash/etcd", "/v1/namespaces/etcd?purge=true"] {
                     assert_eq!(http.delete(path).await.status, 200);

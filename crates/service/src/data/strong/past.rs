@@ -138,7 +138,7 @@ impl Strong<'_> {
         cursor: Option<&str>,
     ) -> Result<Versions> {
         self.require_versions()?;
-        // Revisions start again in a new namespace of the same name.
+        // The revisions of another namespace with the same name say nothing about this one.
         let origin = format!("{}.", self.namespace.id().get());
         let decode = |text: &str| {
             let revision = text

@@ -33,7 +33,7 @@ pub struct ReadOptions {
 #[derive(Clone, Debug)]
 pub struct KeyState {
     pub(super) key: Bytes,
-    /// The namespace that was read. Revisions start again in a new namespace of the same name.
+    /// The namespace that was read. Another one that takes its name can have keys with the same revisions.
     pub namespace: NamespaceId,
     /// The value and its metadata, if the key exists.
     pub record: Option<Record>,

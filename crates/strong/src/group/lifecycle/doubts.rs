@@ -110,7 +110,8 @@ impl Group {
             return false;
         };
         let group = &config.group;
-        let is_survivor = group.founders == [config.me] && group.may_found(config.me);
+        let is_survivor =
+            group.is_forced() && group.founders == [config.me] && group.may_found(config.me);
         let doubt = self
             .doubt
             .take_if(|one| is_survivor && one.generation < group.generation);

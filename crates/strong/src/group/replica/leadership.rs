@@ -27,7 +27,7 @@ use crate::shard;
 use crate::snapshot::Outgoing;
 
 /// A report is repeated at this interval until the view shows it.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Raft refuses a change unless the new voters have every committed entry, which under load may
 /// never be so. The leader then delays writes for this long, at most once per `DRAIN_INTERVAL`.
 const DRAIN: Duration = Duration::from_millis(50);
@@ -51,6 +51,8 @@ pub(super) struct Leadership {
     pub(super) preload: Preload,
     /// Whether the shard evaluates requests.
     pub(super) is_serving: bool,
+    /// The time at which this leader has logged or found the seal of a renewal.
+    pub(super) sealed_at: Option<Time>,
     /// The requests that wait until the leader accepts writes.
     pub(super) delayed: VecDeque<Request>,
     /// Whether entries wait for [`Input::Flush`].
@@ -82,7 +84,7 @@ pub(super) struct Leadership {
     /// The index of the latest `Retarget` entry that this leader has appended.
     retargeted: Index,
     /// The index of the latest report, and when to repeat it.
-    report: Option<(Index, Time)>,
+    pub(super) report: Option<(Index, Time)>,
     drained_at: Option<Time>,
     /// Writes are delayed until this time.
     drains_until: Time,
@@ -196,10 +198,15 @@ impl Replica {
         if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
             leadership.is_on_target = false;
         }
+        let is_sealed = self.storage.applied().is_sealed();
+        if is_sealed {
+            leadership.sealed_at.get_or_insert(now);
+        }
         // INVARIANT group-1: until an entry of its own term is applied, the leader's state may lack writes
         // that an earlier leader has acknowledged.
-        let may_start =
-            !leadership.is_serving && self.storage.applied().position.term == leadership.term;
+        let may_start = !leadership.is_serving
+            && leadership.sealed_at.is_none()
+            && self.storage.applied().position.term == leadership.term;
         if may_start
             && leadership.preload == Preload::Due
             && let Some(load) = self.storage.shard.preload()
@@ -224,7 +231,9 @@ impl Replica {
             self.has_failed_to_lead = false;
             self.review_split(turn);
         }
-        if steers {
+        if is_sealed {
+            self.report_seal(turn);
+        } else if steers {
             self.steer(turn);
         }
         if self.is_damaged {
@@ -242,6 +251,11 @@ impl Replica {
             let delayed = leadership.delayed.into_iter();
             (out.responses).extend(delayed.map(|request| (request.id, Err(Error::NotLeader))));
         }
+        self.stop_shard(out);
+    }
+
+    /// Ends the shard's work as a leader, and responds to the requests that wait for it.
+    pub(super) fn stop_shard(&mut self, out: &mut Output) {
         self.storage.shard.step_down(&mut self.outputs);
         for output in self.outputs.drain(..) {
             if let shard::Output::Respond { id, result, .. } = output {
@@ -289,6 +303,10 @@ impl Replica {
         // A leader whose view is older than the log's waits for a newer one.
         if is_changing || epoch < applied.epoch || !self.raft.accepts_proposals() {
             return;
+        }
+        if group.renewal.is_some() {
+            leadership.retargeted = last.next();
+            return self.seal(turn);
         }
         if epoch > applied.epoch {
             leadership.retargeted = last.next();

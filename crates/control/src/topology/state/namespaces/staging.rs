@@ -81,6 +81,7 @@ impl Topology {
     fn create_staged(&mut self, namespaces: &[NewNamespace]) -> Result<(), Refused> {
         // The namespaces share a generation, so that their number does not use up the generations.
         let highest = self.groups.highest_generation();
+        let floors = self.floors();
         for one in namespaces {
             let name = staged_name(&one.name);
             if !is_name(&one.name) {
@@ -93,7 +94,13 @@ impl Topology {
             if let Some(shards) = one.shards {
                 self.check_new_shards(shards, one.home)?;
                 let generation = one.generation.for_new_namespace(highest);
-                let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+                let unused = floors
+                    .get(&one.name)
+                    .map_or(generation, |floor| floor.after(0));
+                let (generation, unused) = generation
+                    .zip(unused)
+                    .ok_or(Refused::GenerationsExhausted)?;
+                let generation = generation.max(unused);
                 self.insert_groups(id, shards, generation, one.home, self.next_epoch());
             }
         }
@@ -107,6 +114,9 @@ impl Topology {
             .named(&staged_name(name))
             .ok_or(refusal(StagingRefusal::NotStaged))?
             .clone();
+        if self.renewal_for(new.id, name)?.is_some() {
+            return Err(refusal(StagingRefusal::Outdated));
+        }
         if let Some(mut old) = self.namespaces.named(name).cloned() {
             if replacement.replaces != Some((old.id, old.revision)) {
                 return Err(Refused::NamespaceChanged { id: old.id });
@@ -123,6 +133,7 @@ impl Topology {
             if replacement.keeps_tokens {
                 Arc::make_mut(&mut self.tokens).transfer(old.id, new.id);
             }
+            self.release_name(old.id);
             (old.name, old.revision) = (replaced_name(name), old.revision + 1);
             self.namespaces.check_name_is_free(&old.name)?;
             self.namespaces.store(old);

@@ -2,6 +2,7 @@
 //!
 //! A step works on a copy of the topology, so a refusal has no effect.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -11,6 +12,7 @@ use ringwood_wire::Encoded;
 use super::DEFAULT_NAME;
 use crate::injection::invariant;
 use crate::topology::command::Refused;
+use crate::topology::feature::Feature;
 use crate::topology::group::GROUPS_MAX;
 use crate::topology::model::{Namespace, Register, is_name};
 use crate::topology::staging::{is_hidden, replaced_name};
@@ -19,6 +21,11 @@ use crate::topology::state::{Change, Changed, Namespaces, Topology};
 use crate::topology::trash::{
     Removal, RemovalCause, Trash, TrashEntry, TrashStep, is_in_trash, name_in_trash,
 };
+
+/// Without [`Feature::KeptTrash`], a drop deletes the oldest entries beyond this number.
+const EVICTING_ENTRIES_MAX: usize = 64;
+/// The same limit on the shards of all entries but the one with the most shards.
+const EVICTING_SHARDS_MAX: usize = 256;
 
 impl Topology {
     /// Returns the trash. The names of the namespaces decide which entries it has.
@@ -30,8 +37,9 @@ impl Topology {
         trash
             .entries
             .retain(|one| self.namespaces.is_in_trash(one.id));
+        let listed = BTreeSet::from_iter(trash.entries.iter().map(|one| one.id));
         for one in self.namespaces.iter().filter(|one| is_in_trash(&one.name)) {
-            if trash.entry(one.id).is_none() {
+            if !listed.contains(&one.id) {
                 trash.entries.push(entry_of(one, None));
             }
         }
@@ -40,7 +48,10 @@ impl Topology {
 
     /// Returns the number of groups that count towards [`GROUPS_MAX`].
     #[must_use]
-    pub fn groups_outside_trash(&self) -> usize {
+    pub fn counted_groups(&self) -> usize {
+        if self.supports(Feature::KeptTrash) {
+            return self.groups.len();
+        }
         let dropped = self.namespaces.iter().filter(|one| is_in_trash(&one.name));
         self.groups.len() - dropped.flat_map(|one| self.groups.of(one.id)).count()
     }
@@ -102,18 +113,22 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// INVARIANT trash-3: deletes the oldest entries with shards while the cluster has too many groups.
+    /// Without [`Feature::KeptTrash`], deletes the oldest entries with shards while the cluster has too many
+    /// groups.
     pub(crate) fn make_room_for_groups(&mut self) {
-        if self.groups.len() > GROUPS_MAX {
+        if self.groups.len() > GROUPS_MAX && !self.supports(Feature::KeptTrash) {
             self.evict(RemovalCause::ShardLimit, |topology, id| {
                 topology.groups.len() > GROUPS_MAX && topology.groups.home_of(id).is_some()
             });
         }
     }
 
-    /// INVARIANT trash-3: deletes the oldest entries with shard tables before these use up the budget
-    /// of splits.
+    /// Without [`Feature::KeptTrash`], deletes the oldest entries with shard tables before these use up the
+    /// budget of splits.
     pub(crate) fn make_room_for_tables(&mut self) {
+        if self.supports(Feature::KeptTrash) {
+            return;
+        }
         self.evict(RemovalCause::ShardLimit, |topology, id| {
             topology.groups.table(id).is_some() && topology.groups.tables_len() > TABLES_LEN_MAX / 2
         });
@@ -143,6 +158,10 @@ impl Topology {
                     .unchanged(*namespace, |name| !is_hidden(name))?;
                 if dropped.name == DEFAULT_NAME {
                     return Err(Refused::DefaultNamespace);
+                }
+                // INVARIANT trash-3
+                if self.supports(Feature::KeptTrash) && trash.entries.len() >= Trash::ENTRIES_MAX {
+                    return Err(Refused::TrashFull);
                 }
                 self.move_to_trash(trash, alloc::vec![dropped], *at);
             }
@@ -175,6 +194,9 @@ impl Topology {
                     return Err(Refused::InvalidNamespaceName);
                 }
                 self.namespaces.check_name_is_free(name)?;
+                if self.renewal_for(undropped.id, name)?.is_some() {
+                    return Err(Refused::RevisionsWouldFall);
+                }
                 // The new policy may lift the revisions of a single shard into the next unused generation.
                 if undropped.policy != *policy && self.groups.of(undropped.id).count() == 1 {
                     Arc::make_mut(&mut self.groups).reserve_generation();
@@ -230,24 +252,29 @@ impl Topology {
         Ok(())
     }
 
-    /// INVARIANT trash-3: adds entries, and deletes earlier ones until the trash is within its limits.
+    /// Adds entries. Without [`Feature::KeptTrash`], it deletes earlier ones until the trash is within its limits.
     fn move_to_trash(&mut self, trash: &mut Trash, namespaces: Vec<Namespace>, at: Option<u64>) {
         let earlier = Vec::from_iter(trash.entries.iter().map(|one| one.id));
         for mut one in namespaces {
             trash.entries.push(entry_of(&one, at));
+            self.release_name(one.id);
             one.name = name_in_trash(&one.name, one.id);
             one.revision += 1;
             self.namespaces.store(one);
         }
         self.revoke_orphaned_tokens();
+        if self.supports(Feature::KeptTrash) {
+            return;
+        }
         for id in earlier {
-            if trash.entries.len() <= Trash::ENTRIES_MAX {
+            if trash.entries.len() <= EVICTING_ENTRIES_MAX {
                 // The largest entry is exempt, so that a small drop never displaces one wide namespace.
                 let shards = trash
                     .entries
                     .iter()
                     .map(|one| self.groups.of(one.id).count());
-                if shards.clone().sum::<usize>() - shards.max().unwrap_or(0) <= Trash::SHARDS_MAX {
+                if shards.clone().sum::<usize>() - shards.max().unwrap_or(0) <= EVICTING_SHARDS_MAX
+                {
                     break;
                 }
                 if self.groups.home_of(id).is_none() {
@@ -271,7 +298,13 @@ impl Topology {
             "trash-2: an entry names a namespace in the trash"
         );
         if let Some(cause) = cause {
-            if trash.removals.len() >= Trash::ENTRIES_MAX {
+            // One step can delete all entries, and each needs its event.
+            let removals_max = if self.supports(Feature::KeptTrash) {
+                Trash::ENTRIES_MAX
+            } else {
+                EVICTING_ENTRIES_MAX
+            };
+            if trash.removals.len() >= removals_max {
                 trash.removals.remove(0);
             }
             trash.removals.push(Removal { entry, cause });

@@ -65,6 +65,7 @@ impl Topology {
         self.check_new_shards(shards, home)?;
         let generation = generation.for_new_namespace(self.groups.highest_generation);
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+        let generation = generation.max(self.floors().first_unused(name)?);
         let changed = self.namespaces.create(name, policy)?;
         if let Changed::Namespace(id) = changed {
             self.insert_groups(id, shards, generation, home, self.next_epoch());
@@ -82,7 +83,7 @@ impl Topology {
     }
 
     pub(crate) fn check_room_for_groups(&self, shards: u16) -> Result<(), Refused> {
-        let existing = self.groups_outside_trash();
+        let existing = self.counted_groups();
         if existing + usize::from(shards) > GROUPS_MAX {
             let existing = u32::try_from(existing).unwrap_or(u32::MAX);
             return Err(Refused::TooManyGroups { existing });
@@ -194,6 +195,8 @@ impl Topology {
             preferred_leader: None,
             region,
             generation,
+            renewal: None,
+            seal: None,
             voters: founders.clone(),
             founders,
             former_founders: Vec::new(),
@@ -429,6 +432,9 @@ impl Topology {
             if group.generation > self.groups.highest_generation {
                 return Err("a generation above the highest one");
             }
+            if group.renewal.is_some_and(|next| next <= group.generation) {
+                return Err("a renewal that does not raise the generation");
+            }
         }
         self.groups.check_tables()
     }
@@ -446,7 +452,11 @@ impl Groups {
         })
     }
 
-    fn find_in_generation(&self, id: GroupId, generation: Generation) -> Result<&Group, Refused> {
+    pub(super) fn find_in_generation(
+        &self,
+        id: GroupId,
+        generation: Generation,
+    ) -> Result<&Group, Refused> {
         let group = self.find(id)?;
         match group.generation == generation {
             true => Ok(group),

@@ -107,6 +107,7 @@ impl Topology {
     /// `margin` is an upper bound on the generations that the lost cluster has used (`groups-3`).
     pub(crate) fn strand_groups(&mut self, margin: u16) -> Result<(), Refused> {
         self.abort_splits();
+        self.skip_floors(margin);
         let generation = self.groups.highest_generation.after(margin);
         for old in self.groups.iter().cloned().collect::<Vec<_>>() {
             let generation = generation.ok_or(Refused::GenerationsExhausted)?;
@@ -148,6 +149,7 @@ impl Topology {
         margin: u16,
     ) -> Result<(), Refused> {
         self.abort_splits();
+        self.skip_floors(margin);
         let groups: Vec<_> = self.groups.iter().map(|one| (one.id, one.home)).collect();
         let generation = self.groups.highest_generation.after(margin);
         for (id, home) in groups {

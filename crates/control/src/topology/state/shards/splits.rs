@@ -43,6 +43,7 @@ impl Topology {
         };
         let (namespace, region) = (id.namespace, parent.region);
         self.namespaces.check_not_being_replaced(namespace)?;
+        self.groups.check_no_renewal(namespace)?;
         self.check_room_for_groups(2)?;
         for &home in homes {
             self.partitions.find(home)?;
@@ -127,6 +128,7 @@ impl Topology {
         let generation = generation.max(other.generation).after(0);
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
         self.namespaces.check_not_being_replaced(lower.namespace)?;
+        self.groups.check_no_renewal(lower.namespace)?;
         self.check_room_for_groups(1)?;
         if !self.allows_merges(lower.namespace) {
             return Err(SplitRefusal::Exhausted.into());

@@ -187,8 +187,7 @@ impl<'a> Admission<'a> {
             return Err(SplitObstacle::ShardLimit);
         }
         match self.survey.topology.has_exhausted_splits(id)
-            || self.survey.topology.groups_outside_trash() + 2 * (self.admitted.len() + 1)
-                > GROUPS_MAX
+            || self.survey.topology.counted_groups() + 2 * (self.admitted.len() + 1) > GROUPS_MAX
         {
             true => Err(SplitObstacle::Exhausted),
             false => Ok(()),

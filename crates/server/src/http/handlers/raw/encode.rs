@@ -93,7 +93,7 @@ impl ReadEncoder<'_> {
         headers.reserve(HEADERS);
         records::add_read_headers(headers, &state);
         if self.headers.if_none_match.is_some() {
-            // Revisions start again in a new namespace of the same name, so a cache needs both.
+            // Keys keep their revisions when they move to another name, so a cache needs both.
             headers.append(NAMESPACE_ID, state.namespace.get().into());
         }
         headers.append(CREATE_REVISION, decimal(record.created.get()));
