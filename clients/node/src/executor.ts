@@ -3,6 +3,7 @@
 // Invariants:
 // 1. After an unknown outcome, a write is sent again only if a second copy has no further effect.
 // 2. The outcome of an error covers all attempts. A later `not_applied` does not settle an `unknown`.
+// 3. The token travels in plain text only to a node that has just served a request in plain text.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Call, namespacePath, Upload } from "./call.js";
@@ -71,6 +72,7 @@ export class Executor {
       this.#transport,
       () => this.#seeds.concat(this.#ring?.nodes ?? []),
       (call, deadline) => this.#isRepeatable(call, deadline),
+      Boolean(config.authorization) && !config.usesTls,
     );
   }
 
@@ -242,14 +244,16 @@ export class Executor {
       : fromProblem(problem);
     node.isUp = !isNodeFailure(error);
     if (CUT_OFF.includes(error.code)) node.avoidedUntil = node.respondedAt + AVOIDANCE_MS;
+    if (error.code === "TLS_REQUIRED") node.respondedAt = -Infinity;
     // The namespace may have been created through another node a moment ago.
     error.retryable ||= lags && error.code === "NAMESPACE_NOT_FOUND";
     if (call.effect === "read") error.outcome = "not_applied";
     return error;
   }
 
-  /** A discovered address may have a new owner, and some writes cannot fail over once sent. */
+  /** A port may need TLS or have a new owner, and some writes cannot fail over once sent. */
   #needsPing({ effect }: Call, quiet: Node): boolean {
+    if (this.#monitor.hasPlainToken) return true;
     const isFinal = effect === "write" || effect === "keyedIfStrong";
     return Boolean(quiet.identity || (isFinal && this.#monitor.others(quiet).length));
   }

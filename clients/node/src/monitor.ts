@@ -6,7 +6,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Call } from "./call.js";
-import { closed, copyOf, transient, type RingwoodError } from "./errors.js";
+import { closed, copyOf, RingwoodError, transient } from "./errors.js";
 import { rotated, type Node } from "./ring.js";
 import { Exchange, type Transport } from "./transport.js";
 
@@ -20,6 +20,8 @@ const PATIENCE_MS = 700;
 const PROBE_TIMEOUT_MS = 2_000;
 const PROBE_PAUSE_MS = 500;
 const WITNESSES = 3;
+/** The statuses with which servers and proxies refuse plain text, or redirect it to TLS. */
+const TLS_STATUSES = [301, 302, 303, 307, 308, 400, 426];
 
 export class Monitor {
   isClosed = false;
@@ -32,6 +34,7 @@ export class Monitor {
     private readonly transport: Transport,
     private readonly nodes: () => Node[],
     private readonly isRepeatable: (call: Call, deadline: number) => Promise<boolean>,
+    readonly hasPlainToken: boolean,
   ) {}
 
   begin(wait: Exchange): void {
@@ -88,6 +91,11 @@ export class Monitor {
     await this.transport.send(ping).finally(() => this.end(ping));
     if (node.identity && node.identity !== ping.headers["ringwood-node"]) {
       throw transient("UNREACHABLE", `${node.url} is not the node that the ring lists`);
+    }
+    if (this.hasPlainToken && TLS_STATUSES.includes(ping.status)) {
+      const cause = `${node.url} does not serve plain text (status ${ping.status})`;
+      const detail = `${cause}, so the token was not sent; use https:// or the option ca`;
+      throw new RingwoodError("TLS_REQUIRED", detail);
     }
     node.respondedAt = performance.now();
     node.isUp = true;

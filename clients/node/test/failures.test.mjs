@@ -345,3 +345,16 @@ test("expire is repeated only in a strong namespace", async (context) => {
     assert.equal(requests.length, attempts);
   }
 });
+
+test("the token is withheld from a port that needs TLS", async (context) => {
+  for (const status of [400, 308]) {
+    const refusal = reply({ code: "TLS_REQUIRED", detail: "", retryable: false }, status);
+    const { kv, routes, seen } = await serve(context, [refusal]);
+    routes["/livez"] = refusal;
+    for (const key of ["a", "b"]) {
+      await assert.rejects(kv.put(key, "v"), { code: "TLS_REQUIRED", outcome: "not_applied" });
+    }
+    const requests = new Set(seen.map(({ url, headers }) => `${url} ${headers.authorization}`));
+    assert.deepEqual([...requests], ["/livez undefined"]);
+  }
+});

@@ -399,3 +399,16 @@ def test_expire_is_repeated_only_in_a_strong_namespace(connect: Connect, serve: 
         with suppress(RingwoodError):
             connect(server.address).namespace("n").expire("k", 60)
         assert len(server.requests) == attempts
+
+
+@pytest.mark.parametrize("status", [400, 308])
+def test_token_is_withheld_from_a_port_that_needs_tls(connect, serve, status):
+    refusal = reply({"code": "TLS_REQUIRED", "detail": "", "retryable": False}, status)
+    server = serve(refusal)
+    server.routes["/livez"] = refusal
+    kv = connect(server.address, token="secret").namespace("n")
+    for _ in range(2):
+        with pytest.raises(RingwoodError) as caught:
+            kv.put("k", "v")
+        assert (caught.value.code, caught.value.outcome) == ("TLS_REQUIRED", "not_applied")
+    assert {(path, sent["authorization"]) for path, sent in server.seen} == {("/livez", None)}

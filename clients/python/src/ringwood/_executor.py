@@ -3,6 +3,7 @@
 Invariants:
 1. After an unknown outcome, a write is sent again only if a second copy has no further effect.
 2. The outcome of an error covers all attempts. A later `not_applied` does not settle an `unknown`.
+3. The token travels in plain text only to a node that has just served a request in plain text.
 """
 
 import json
@@ -43,13 +44,19 @@ class Config:
     region: str | None
     discover: bool
 
+    @property
+    def has_plain_token(self) -> bool:
+        return self.authorization is not None and self.tls is None
+
 
 class Executor:
     """The connections and background tasks of a client in one process or event loop."""
 
     def __init__(self, config: Config, directory: Directory, runtime: Runtime) -> None:
         self.config, self._directory, self.runtime = config, directory, runtime
-        self.monitor = Monitor(runtime, directory.nodes, self._is_repeatable)
+        self.monitor = Monitor(
+            runtime, directory.nodes, self._is_repeatable, has_plain_token=config.has_plain_token
+        )
         # Each signal stops the task that renews one lease.
         self.held_leases: set[Signal] = set()
         self._process = identity()
@@ -201,6 +208,8 @@ class Executor:
             if problem.code == "HOST_FORBIDDEN" and node.identity:
                 problem = transient("UNREACHABLE", f"{node.url} rejects its advertised name")
             node.is_up = problem.code not in NODE_FAILURES
+            if problem.code == "TLS_REQUIRED":
+                node.responded_at = -math.inf
             if problem.code in CUT_OFF:
                 node.avoided_until = monotonic() + AVOIDANCE
             # The namespace may have been created through another node a moment ago.
@@ -211,7 +220,9 @@ class Executor:
             raise problem
 
     def _needs_ping(self, call: Call, quiet: Node) -> bool:
-        """A discovered address may have a new owner, and some writes cannot fail over once sent."""
+        """A port may need TLS or have a new owner, and some writes cannot fail over once sent."""
+        if self.config.has_plain_token:
+            return True
         is_final = call.effect in ("write", "keyed_if_strong")
         return bool(quiet.identity or (is_final and self.monitor.others(quiet)))
 

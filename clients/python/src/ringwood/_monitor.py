@@ -26,6 +26,8 @@ PATIENCE = 0.7
 PROBE_TIMEOUT = 2
 PROBE_PAUSE = 0.5
 WITNESSES = 3
+# The statuses with which servers and proxies refuse plain text, or redirect it to TLS.
+TLS_STATUSES = (301, 302, 303, 307, 308, 400, 426)
 
 
 @dataclass(eq=False, slots=True)
@@ -53,7 +55,10 @@ class Monitor:
         runtime: Runtime,
         nodes: Callable[[], list[Node]],
         is_repeatable: Callable[[Call, float], Awaitable[bool]],
+        *,
+        has_plain_token: bool,
     ) -> None:
+        self._has_plain_token = has_plain_token
         self._runtime, self._nodes, self._is_repeatable = runtime, nodes, is_repeatable
         self._waits: set[Wait] = set()
         self._pings: dict[Node, SharedPing] = {}
@@ -129,6 +134,12 @@ class Monitor:
             self.end(wait)
         if node.identity not in (None, exchange.headers.get("ringwood-node")):
             raise transient("UNREACHABLE", f"{node.url} is not the node that the ring lists")
+        if self._has_plain_token and exchange.status in TLS_STATUSES:
+            detail = (
+                f"{node.url} does not serve plain text (status {exchange.status}), so the token "
+                "was not sent; use https:// or ca_file"
+            )
+            raise RingwoodError("TLS_REQUIRED", detail)
         node.responded_at, node.is_up = monotonic(), True
 
     def probe(self, node: Node) -> None:

@@ -159,6 +159,9 @@ impl Endpoint {
             address,
         };
         if let Some(password) = &self.password {
+            if !self.has_tls() {
+                connection.check_plain_text()?;
+            }
             connection.call(&[&b"auth"[..], &self.user, password])?;
         }
         Ok(connection)
@@ -166,6 +169,18 @@ impl Endpoint {
 }
 
 impl Connection {
+    /// Checks, before a password is sent, that the port serves plain text. Any two replies show that,
+    /// even errors. A port that needs TLS sends at most one, and closes the connection.
+    fn check_plain_text(&mut self) -> Result<()> {
+        self.send(&[words(&["ping"]), words(&["ping"])])?;
+        match (self.receive()?, self.receive()) {
+            (Response::Error(text), Err(_)) => {
+                Err(anyhow!("{} refused the connection: {text}", self.address))
+            }
+            (_, second) => second.map(drop),
+        }
+    }
+
     /// Runs one command that must succeed.
     pub(super) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> Result<Response> {
         match self.pipeline(&[words(args)])?.remove(0) {

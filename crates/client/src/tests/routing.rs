@@ -36,6 +36,7 @@ async fn balancer(addresses: &[&str], epoch: Arc<AtomicU64>) -> Mock {
         ring["epoch"] = epoch.into();
         match &*request.path {
             RING => Reply::json(&ring),
+            "/livez" => Reply::bare(200, "ok"),
             _ if request.headers["ringwood-epoch"] == epoch.to_string() => Reply::value("balancer"),
             _ => Reply::value("balancer").with("ringwood-epoch", &epoch.to_string()),
         }
@@ -120,12 +121,33 @@ async fn endpoint_1_foreign_and_dead_addresses_get_no_token_and_delay_nothing() 
 }
 
 #[tokio::test]
+async fn endpoint_2_token_follows_only_a_response_that_accepts_plain_text() {
+    for (status, is_sent) in [(200, true), (404, true), (308, false), (400, false)] {
+        for connection in ["keep-alive", "close"] {
+            let proxy = Mock::start(move |request| match &*request.path {
+                "/livez" => Reply::bare(status, "").with("connection", connection),
+                _ => Reply::value("found"),
+            });
+            let proxy = proxy.await;
+            let builder = Client::builder([&proxy.address]).token("secret");
+            let client = builder.routing(crate::Routing::Configured).build();
+            let result = client.unwrap().default_namespace().get("k").await;
+            let code = result.err().map(|error| error.code());
+            assert_eq!(code, (!is_sent).then_some(Some(crate::Code::TlsRequired)));
+            let with_token = proxy.seen(|request| request.headers.contains_key("authorization"));
+            assert_eq!(with_token.len(), usize::from(is_sent), "{status}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn new_epoch_causes_one_refresh_for_all_requests() {
     let ((_socket, closed), epoch) = (closed_port(), Arc::new(AtomicU64::new(1)));
     let balancer = balancer(&[&closed], Arc::clone(&epoch)).await;
     let kv = connect(&balancer).await.default_namespace();
     epoch.store(2, SeqCst);
-    let has_new_epoch = |request: &Seen| request.headers["ringwood-epoch"] == "2";
+    let has_new_epoch =
+        |request: &Seen| (request.headers.get("ringwood-epoch")).is_some_and(|epoch| epoch == "2");
     until(async || {
         let reads = (0..20_u8).map(|key| kv.get([key]).into_future());
         try_join_all(reads).await.unwrap();
@@ -144,5 +166,5 @@ async fn server_without_a_ring_serves_all_requests() {
     let old = old.await;
     let kv = connect(&old).await.default_namespace();
     assert_eq!(kv.get("k").await.unwrap().unwrap().value, "old");
-    assert_eq!(old.seen(|_| true).len(), 2);
+    assert_eq!(old.seen(|request| request.path != "/livez").len(), 2);
 }

@@ -4,9 +4,14 @@
 //! as `127.0.0.1` behind a port mapping. Each new connection to such an address therefore starts
 //! with `GET /livez`, which needs no token and names the node that responds.
 //!
+//! An address without a scheme means plain text, although its port may need TLS. The refusal of a
+//! request would come too late for its token. A new connection that would carry the token in plain
+//! text therefore starts with the same request.
+//!
 //! # Invariants
 //! - `endpoint-1`: a connection to a discovered address carries the token or data only after the
 //!   expected node has identified itself on that connection.
+//! - `endpoint-2`: the token travels in plain text only after the server has accepted a request in plain text.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -14,7 +19,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use hyper::header::HOST;
+use ringwood_api::error::Code;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
@@ -37,11 +44,15 @@ const PROBE_BODY_LEN_MAX: usize = 64 << 10;
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const AVOIDANCE: Duration = Duration::from_secs(10);
+/// The statuses with which servers and proxies refuse plain text, or redirect it to TLS.
+const TLS_STATUSES: [u16; 7] = [301, 302, 303, 307, 308, 400, 426];
 
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
     /// The `Ringwood-Node` header of a discovered node. A configured address has none.
     pub(crate) identity: Option<String>,
+    /// Whether requests carry a token without TLS.
+    has_plain_token: bool,
     trust: Trust,
     client_cert: Option<ClientCert>,
     connect_timeout: Duration,
@@ -81,6 +92,7 @@ impl Endpoint {
     pub(crate) fn new(address: Address, identity: Option<String>, config: &Config) -> Arc<Self> {
         let is_up = identity.is_none();
         Arc::new(Self {
+            has_plain_token: config.authorization.is_some() && address.tls_name.is_none(),
             address,
             identity,
             trust: config.trust.clone(),
@@ -134,7 +146,8 @@ impl Endpoint {
         self.slots.acquire().await.ok()
     }
 
-    /// Returns an idle connection, or else opens one. An error is `Unreachable` or `Tls`.
+    /// Returns an idle connection, or else opens one. An error is `Unreachable`, `Tls` or
+    /// `TLS_REQUIRED`.
     pub(crate) async fn connection(&self) -> Result<Connection> {
         loop {
             let idle = self.state().idle.pop_back();
@@ -246,6 +259,23 @@ impl Endpoint {
     }
 
     async fn open(&self, with_check: bool) -> Result<Connection> {
+        let connection = self.connect(with_check).await?;
+        if with_check || !self.has_plain_token {
+            return Ok(connection);
+        }
+        // This request has the time limit of the caller, because a slow server is not unreachable.
+        let response = connection.send(self.liveness_request()).await;
+        let (head, mut body) = response.map_err(|error| unreachable(error.detail()))?;
+        self.check_plain_text(head.status)?;
+        let is_complete = body.read_all(PROBE_BODY_LEN_MAX).await.is_ok();
+        match is_complete && body.connection.is_reusable() {
+            true => Ok(body.connection),
+            // A proxy may close each connection after one response.
+            false => self.connect(false).await,
+        }
+    }
+
+    async fn connect(&self, with_check: bool) -> Result<Connection> {
         let opening = async {
             let connection =
                 Connection::open(&self.address, &self.trust, self.client_cert.as_ref()).await?;
@@ -273,6 +303,7 @@ impl Endpoint {
         {
             return Err(unreachable("another node or program has this address"));
         }
+        self.check_plain_text(head.status)?;
         if head.status.is_server_error() {
             return Err(unreachable("the health check failed"));
         }
@@ -283,6 +314,19 @@ impl Endpoint {
             true => Ok(connection),
             false => Err(unreachable("the node closed the connection")),
         }
+    }
+
+    /// INVARIANT endpoint-2: checks the status of the first response on a connection.
+    fn check_plain_text(&self, status: StatusCode) -> Result<()> {
+        let status = status.as_u16();
+        if self.has_plain_token && TLS_STATUSES.contains(&status) {
+            let detail = format!(
+                "this port does not serve plain text (status {status}), so the token was not sent; \
+                 use https://, or enable TLS in the client"
+            );
+            return Err(Error::new(Code::TlsRequired, &detail));
+        }
+        Ok(())
     }
 
     fn liveness_request(&self) -> hyper::Request<Bytes> {

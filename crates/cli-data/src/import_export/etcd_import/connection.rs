@@ -126,7 +126,9 @@ impl<'a> Connection<'a> {
             [&args.cacert, &args.cert, &args.key],
             args.insecure_skip_tls_verify,
         )?;
-        let members = args.source.split(',').map(|url| Member::parse(url, &files));
+        let urls = || args.source.split(',');
+        let uses_tls = !files.is_empty() || urls().any(|url| url.starts_with("https://"));
+        let members = urls().map(|url| Member::parse(url, &files, uses_tls));
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             login: args.login()?,
@@ -186,6 +188,9 @@ impl<'a> Connection<'a> {
             return Ok(());
         };
         let request = login.encode_to_vec();
+        if self.members[0].tls.is_none() {
+            self.check_plain_text()?;
+        }
         match self.attempt(path::AUTHENTICATE, &request) {
             Err(error) if error.to_string().contains("authentication is not enabled") => {
                 self.login = None
@@ -195,7 +200,28 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
+    /// Checks, before the password is sent, that the port serves plain text. An etcd that needs TLS
+    /// sends no response, and Ringwood sends a refusal.
+    fn check_plain_text(&mut self) -> Result<()> {
+        let (status, _) = self.exchange(path::STATUS, &[])?;
+        match check_status(&status) {
+            Err(error) if error.to_string().contains("TLS") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     fn attempt(&mut self, path: &str, message: &[u8]) -> Result<Bytes> {
+        let (status, body) = self.exchange(path, message)?;
+        check_status(&status)?;
+        ensure!(
+            body.len() >= PREFIX_LEN && body[0] == 0,
+            "the response has no readable message"
+        );
+        Ok(body.slice(PREFIX_LEN..))
+    }
+
+    /// Sends one request. Returns the fields with the gRPC status, and the body.
+    fn exchange(&mut self, path: &str, message: &[u8]) -> Result<(hyper::HeaderMap, Bytes)> {
         let member = &self.members[0];
         let mut request = hyper::Request::post(format!("{member}{path}"))
             .header("content-type", "application/grpc")
@@ -228,23 +254,19 @@ impl<'a> Connection<'a> {
                 if self.has_succeeded { "" } else { hint }
             ))
         })?;
-        check_status(body.trailers().unwrap_or(&headers))?;
-        let body = body.to_bytes();
-        ensure!(
-            body.len() >= PREFIX_LEN && body[0] == 0,
-            "the response has no readable message"
-        );
-        Ok(body.slice(PREFIX_LEN..))
+        let status = body.trailers().cloned().unwrap_or(headers);
+        Ok((status, body.to_bytes()))
     }
 }
 
 impl Member {
-    fn parse(text: &str, files: &TlsFiles) -> Result<Self> {
+    /// Parses a URL. One without a scheme gets TLS if the command `uses_tls`.
+    fn parse(text: &str, files: &TlsFiles, uses_tls: bool) -> Result<Self> {
         // The message must not repeat the URL, which may contain a password.
         let invalid = || UsageError::new("the source must have the form http[s]://HOST[:PORT]");
         let has_certificates = files.ca.is_some() || files.identity.is_some();
         let (is_secure, rest) = match text.split_once("://") {
-            None => (has_certificates, text),
+            None => (uses_tls, text),
             Some(("https", rest)) => (true, rest),
             Some(("http", rest)) if !has_certificates => (false, rest),
             Some(("http", _)) => bail!(UsageError::new(
