@@ -7,6 +7,7 @@
 mod full_disk;
 pub(crate) mod io_uring;
 mod log;
+mod protections;
 mod rebuild;
 mod reload;
 mod systemd;
@@ -161,6 +162,7 @@ fn serve(
     for warning in config.warnings.iter().chain(&config.world_readable_secrets) {
         tracing::warn!("{warning}");
     }
+    config.node.protections = protections::offered(&config);
     let audit_log = config.audit.as_ref().map(AuditLog::open).transpose()?;
     config.server.audit = audit_log.clone();
     let tokens = config.token_file.clone().zip(config.server.tokens.clone());

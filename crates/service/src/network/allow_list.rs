@@ -47,6 +47,12 @@ impl AllowList {
         Self(rules.map(Arc::new))
     }
 
+    /// Returns whether the list has entries. Otherwise it admits all addresses.
+    #[must_use]
+    pub const fn has_entries(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns whether a connection from `address` may proceed. Counts and logs a denial.
     #[must_use]
     pub fn admits(&self, address: IpAddr) -> bool {

@@ -14,8 +14,8 @@ use super::error::ConnectionError;
 
 /// Sends one request to `address` (`host:port`) over a new connection.
 ///
-/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`] and
-/// [`Kind::AskPartitions`].
+/// `config` has no cluster id and no node id yet, so the peer accepts only the requests of a starting
+/// node, such as [`Kind::Join`].
 ///
 /// # Errors
 /// [`ConnectionError`] if no response arrives. Unless the error occurred while connecting or during

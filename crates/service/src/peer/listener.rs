@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use ringwood_control::protections::DemandsReport;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Failure, Handshake, Identity, Peer, Refusal, Refused, TIMEOUT};
@@ -120,6 +121,11 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Like [`Self::handle_request`], for the [`Kind::BootstrapPoll`] of a new node. Must not block.
     fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let _ = payload;
+        None
+    }
+
+    /// Returns the protections that the cluster demands, if this node is a cluster member.
+    fn demands(&self) -> Option<DemandsReport> {
         None
     }
 
@@ -326,6 +332,7 @@ async fn serve_join<O: RpcHandler>(
         Kind::Join if is_request => handler.handle_join(&peer.identity, payload).await,
         Kind::RebuildRequest if is_request => handler.handle_rebuild_request(payload).await,
         Kind::BootstrapPoll if is_request => handler.handle_bootstrap_poll(&payload),
+        Kind::DemandsRequest if is_request => handler.demands().map(|report| report.to_vec()),
         Kind::AskPartitions if is_request => handler.partitions().map(|count| count.to_vec()),
         _ => return Err(ConnectionError::Unexpected(kind)),
     };

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_control::protections::DemandsReport;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
@@ -130,6 +131,10 @@ impl<H: RpcHandler> RpcHandler for Relay<H> {
 
     fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
         self.inner.handle_bootstrap_poll(payload)
+    }
+
+    fn demands(&self) -> Option<DemandsReport> {
+        self.inner.demands()
     }
 
     fn partitions(&self) -> Option<PartitionCount> {

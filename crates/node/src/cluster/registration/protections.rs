@@ -17,7 +17,7 @@ use ringwood_protocol::Time;
 
 use super::super::context::Context;
 use super::super::interface::StopReason;
-use crate::injected_bugs::invariant;
+use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::node::Node;
 
 /// The longest pause between two proposals, for each member, in milliseconds. Members that start together
@@ -54,7 +54,7 @@ impl ProtectionGate {
 
     /// INVARIANT protections-2: returns whether this node may serve data and forward the commands of clients.
     pub(in crate::cluster) fn is_open(&self) -> bool {
-        self.state != State::Closed
+        self.state != State::Closed || is_planted(Plant::WeakerOfferServesEarly)
     }
 
     /// Stops this node if it lacks a demanded protection, and otherwise proposes its offer. The leader also

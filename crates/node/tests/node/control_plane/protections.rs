@@ -223,6 +223,18 @@ fn protections_2_member_that_missed_the_demand_stops_before_it_serves() {
     assert!(!member_that_missed_the_demand_serves());
 }
 
+#[cfg(feature = "plant")]
+#[test]
+#[ignore = "slow"]
+fn weaker_offer_that_serves_before_its_commit_is_detected() {
+    use ringwood_node::plant::{Plant, plant};
+
+    plant(Some(Plant::WeakerOfferServesEarly));
+    let has_served = member_that_missed_the_demand_serves();
+    plant(None);
+    assert!(has_served);
+}
+
 #[test]
 #[ignore = "slow"]
 fn protections_2_admitted_node_with_less_stops_before_it_serves() {

@@ -10,6 +10,7 @@
 //! damaged store start again as an empty node.
 
 mod config;
+mod demands;
 mod discovery;
 mod error;
 mod rebuild;
@@ -231,6 +232,7 @@ impl Joining {
         if !self.seeds.is_empty() && !Cluster::is_member(node)? {
             return Err(JoinError::StandaloneData);
         }
+        demands::refresh(node, &self.peer_config(None, None, 1)).await?;
         let (opened, site) = (node.clone(), self.site.clone());
         let (file, founders) = (self.file.clone(), self.founders.take());
         let voters = founders.as_ref().map_or(&[][..], |(_, voters)| voters);

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ringwood_control::protections::DemandsReport;
 use ringwood_control::topology::Feature;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::anti_entropy::PushRequest;
@@ -298,6 +299,10 @@ impl RpcHandler for MemberRpcHandler {
 
     fn handle_disconnect(&self, from: NodeId) {
         self.driver.strong.disconnected(from);
+    }
+
+    fn demands(&self) -> Option<DemandsReport> {
+        Some(self.node.demands())
     }
 
     fn partitions(&self) -> Option<PartitionCount> {

@@ -13,13 +13,14 @@ use ringwood_control::bootstrap::{
     Answer, Election, PartitionsRequest, Phase, Record, Seed, Status, Wait,
 };
 use ringwood_control::topology::{Feature, NewNode, NodeRole, Refused};
-use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig};
+use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig, OpenError};
 use ringwood_protocol::Time;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{self, Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::time::{Instant, sleep};
 
+use super::demands;
 use super::error::{JOIN_TIMEOUT, JoinError};
 use super::record_file::{Progress, RecordFile};
 use super::seeds::Seeds;
@@ -132,6 +133,7 @@ impl Discovery {
             }
             for member in &members {
                 if self.check_partitions(member, seeds).await?
+                    && self.check_protections(member, seeds).await?
                     && let Some(welcome) = self.request_join(member, seeds).await?
                 {
                     let record = self.election().record().clone();
@@ -191,6 +193,23 @@ impl Discovery {
             return Err(JoinError::Partitions { cluster, asked });
         }
         self.store.check_log_segment_len(cluster)?;
+        Ok(true)
+    }
+
+    /// Checks this node's protections against a member's demands, before a join request changes the
+    /// cluster. Returns `false` if the member did not answer.
+    async fn check_protections(&self, address: &str, seeds: &mut Seeds) -> Result<bool, JoinError> {
+        match demands::ask(address, &self.config).await {
+            Ok(report) => {
+                (self.store.protections.check(report.demanded)).map_err(OpenError::from)?
+            }
+            // The node checks the demands again when it receives the topology.
+            Err(ConnectionError::Unsupported) => {}
+            Err(error) => {
+                seeds.report(unanswered(address, &error));
+                return Ok(false);
+            }
+        }
         Ok(true)
     }
 
