@@ -9,7 +9,7 @@ use crate::cluster_world::{Stepped, World, mark_as_old_store};
 
 const OLD: u16 = Release::PREVIOUS.protocol;
 /// A feature of the newest release.
-const FEATURE: Feature = Feature::CertificateIssuers;
+const FEATURE: Feature = Feature::GenerationFloors;
 
 #[test]
 fn gate_3_hold_outlives_restarts_until_the_upgrade_is_finished() {
@@ -138,7 +138,7 @@ fn counter_with_a_ttl_needs_the_finished_upgrade_and_ends_the_rollback() {
     };
     let world = world_with_empty_disk();
     drop(old_store(&world));
-    let node = open(&world, true);
+    let node = open_after(Release::of(16), &world, true);
     let admin = node.namespace_admin();
     admin.create("counts", counters(None)).unwrap();
     increment(&node, Ttl::Default).unwrap();
@@ -149,15 +149,15 @@ fn counter_with_a_ttl_needs_the_finished_upgrade_and_ends_the_rollback() {
     for refusal in refusals {
         assert!(matches!(refusal, Some(NodeError::NotUpgraded { .. })));
     }
-    assert!(!has_new_format(&node));
+    assert!(!has_format(&node, 14));
 
     let world = world_with_empty_disk();
     let node = open(&world, false);
     (node.namespace_admin().create("counts", counters(None))).unwrap();
     increment(&node, Ttl::Default).unwrap();
-    assert!(!has_new_format(&node));
+    assert!(!has_format(&node, 14));
     increment(&node, Ttl::Seconds(60)).unwrap();
-    assert!(has_new_format(&node));
+    assert!(has_format(&node, 14));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn configured_hold_keeps_the_features_of_the_previous_release() {
     config.hold_upgrade = true;
     let node = Node::open(config).unwrap();
     create_protected(&node).unwrap();
-    assert!(node.supports(Feature::KeyIndex));
+    assert!(node.supports(Feature::CertificateIssuers));
     assert!(!node.supports(FEATURE) && has_format(&node, 12));
 }
 
