@@ -35,6 +35,7 @@ from ringwood_client.api.default import (
     cluster_stay_post_v_1_cluster_stay,
     cluster_upgrade_finish_post_v_1_cluster_upgrade_finish,
     cluster_upgrade_hold_post_v_1_cluster_upgrade_hold,
+    cluster_waive_post_v_1_cluster_waive,
     cluster_where_get_v_1_cluster_where,
     livez_get_livez,
     namespace_create_post_v_1_namespaces,
@@ -183,6 +184,9 @@ def use_cluster_changes(client: Client) -> None:
     end = models.MaintenanceBody(node="n2", seconds=0)
     window = cluster_maintenance_post_v_1_cluster_maintenance.sync(client=client, body=end)
     assert expect(models.MaintenanceReply, window).until is None
+    waiver = models.WaiveBody(protections=["audit-log"], cancel=True)
+    protections = cluster_waive_post_v_1_cluster_waive.sync(client=client, body=waiver)
+    assert not expect(models.ProtectionsReply, protections).waived
     held = cluster_upgrade_hold_post_v_1_cluster_upgrade_hold.sync(client=client)
     assert expect(models.UpgradeReply, held).held
     finished = cluster_upgrade_finish_post_v_1_cluster_upgrade_finish.sync(client=client)

@@ -13,6 +13,7 @@ use crate::encryption::{Encryption, follow_key_file};
 use crate::findings::{Findings, answer_peers};
 use crate::maintenance::{Maintenance, MaintenanceSlot};
 use crate::operations::Guarded;
+use crate::protections::Waivers;
 use crate::status::{Status, observe_events};
 use crate::tokens::Tokens;
 
@@ -87,6 +88,13 @@ impl Admin {
             &self.gate,
             ClusterControl::new(&self.backend, &self.latest_plan, &self.backups.ledger),
         )
+    }
+
+    /// Returns the operation that waives protections.
+    #[must_use]
+    pub fn waivers(&self) -> Guarded<'_, Waivers<'_>> {
+        let backend = &self.backend;
+        Guarded::new(&self.gate, Waivers { backend })
     }
 
     /// Returns the operations around the planned stop of a node.

@@ -17,6 +17,7 @@ mod members;
 mod node;
 mod peers;
 mod placement;
+mod protections;
 mod regions;
 mod samples;
 mod shards;
@@ -117,6 +118,7 @@ pub fn detect(now: &Facts<'_>) -> Vec<Finding> {
     all.extend(cluster::detect(now));
     all.extend(members::detect(now));
     all.extend(upgrade::detect(now));
+    all.extend(protections::detect(now.cluster));
     all.extend(shards::detect(&now.cluster.shards));
     all.extend(faults::blocked(&now.cluster.blocked));
     all.extend(placement::detect(now));

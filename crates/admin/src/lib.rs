@@ -23,6 +23,7 @@ mod encryption;
 pub mod findings;
 mod maintenance;
 mod operations;
+mod protections;
 mod status;
 mod tokens;
 
@@ -31,5 +32,6 @@ pub use cluster::{ClusterControl, ClusterView, Stopping};
 pub use encryption::Encryption;
 pub use maintenance::{Maintenance, damage, verify_reply};
 pub use operations::{Guarded, Pending};
+pub use protections::Waivers;
 pub use status::Status;
 pub use tokens::Tokens;

@@ -41,6 +41,7 @@ pub use backup::{
 };
 pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};
 pub use cluster::finding::{Finding, FindingsReply};
+pub use cluster::protections::{ProtectionGap, ProtectionsReply, WaiveBody};
 pub use cluster::stopping::{CanStopReply, MaintenanceBody, MaintenanceReply, QuorumRisk};
 pub use cluster::{
     ClusterReply, DoubtfulRange, KeyReplica, MoveRow, MovesReply, NodeRow, NodesReply,

@@ -80,6 +80,8 @@ calls! {
     settings() -> SettingsReply = Get("/v1/cluster/settings");
     /// Changes the settings that `body` sets.
     change_settings(body: &SettingsBody) -> SettingsReply = Put("/v1/cluster/settings").json(body);
+    /// Lets nodes run without protections that the cluster demands, or cancels such waivers.
+    waive(body: &WaiveBody) -> ProtectionsReply = Post("/v1/cluster/waive").json(body);
     /// Starts an anti-entropy repair.
     repair() -> RepairReply = Post("/v1/cluster/repair");
     /// Keeps the peer protocol and the stored formats, so that an upgrade can be rolled back.

@@ -52,6 +52,53 @@ pub struct GetClusterStatusResponse {
     /// Whether an operator keeps `peer_protocol` and the stored formats, to be able to roll back.
     #[prost(bool, tag = "15")]
     pub upgrade_held: bool,
+    /// The protections that every node must have.
+    #[prost(message, optional, tag = "16")]
+    pub protections: ::core::option::Option<ProtectionSummary>,
+}
+/// The protections of a cluster: `encryption`, `tokens`, `tls`, `peer-tls`, `peer-authentication`,
+/// `audit-log`, `allow-list` and `peer-allow-list`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProtectionSummary {
+    /// The protections without which a node cannot join or start.
+    #[prost(string, repeated, tag = "1")]
+    pub demanded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The protections that an administrator has waived.
+    #[prost(string, repeated, tag = "2")]
+    pub waived: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The protections that only some members are known to have.
+    #[prost(message, repeated, tag = "3")]
+    pub gaps: ::prost::alloc::vec::Vec<ProtectionGap>,
+}
+/// A protection that only some members are known to have.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProtectionGap {
+    /// The name of the protection.
+    #[prost(string, tag = "1")]
+    pub protection: ::prost::alloc::string::String,
+    /// The members that run without it.
+    #[prost(string, repeated, tag = "2")]
+    pub lacking: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The members that have not reported their protections, because they are down or run an earlier release.
+    #[prost(string, repeated, tag = "3")]
+    pub unreported: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of `ClusterService.WaiveProtections`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaiveProtectionsRequest {
+    /// The names of the protections, as in `ProtectionSummary`.
+    #[prost(string, repeated, tag = "1")]
+    pub protections: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to cancel their waivers instead.
+    #[prost(bool, tag = "2")]
+    pub cancel: bool,
+}
+/// The response of `ClusterService.WaiveProtections`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WaiveProtectionsResponse {
+    /// The protections after the change.
+    #[prost(message, optional, tag = "1")]
+    pub protections: ::core::option::Option<ProtectionSummary>,
 }
 /// Background work that cannot finish until its cause is removed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -165,10 +212,7 @@ pub struct ShardSummary {
     pub lag_max: u64,
     /// The number of shards that each node leads, by node name.
     #[prost(btree_map = "string, uint32", tag = "6")]
-    pub leaders: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        u32,
-    >,
+    pub leaders: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u32>,
     /// Shards that are being copied into two new ones.
     #[prost(uint32, tag = "7")]
     pub splitting: u32,
@@ -450,13 +494,13 @@ pub mod cluster_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reports the state of the cluster, as the responding node sees it. A standalone node reports
-    /// itself as a cluster of one. All calls but `ListSizes` and `Compact` also work while the node is
-    /// overloaded.
+    /// itself as a cluster of one. All calls but `ListSizes`, `Compact` and `WaiveProtections` also
+    /// work while the node is overloaded.
     #[derive(Debug, Clone)]
     pub struct ClusterServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -484,14 +528,13 @@ pub mod cluster_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -530,49 +573,34 @@ pub mod cluster_service_client {
         pub async fn get_cluster_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetClusterStatusRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetClusterStatusResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetClusterStatusResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.ClusterService/GetClusterStatus",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.ClusterService", "GetClusterStatus"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.ClusterService",
+                "GetClusterStatus",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the release of the responding node.
         pub async fn get_version(
             &mut self,
             request: impl tonic::IntoRequest<super::GetVersionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetVersionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetVersionResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.ClusterService/GetVersion",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/GetVersion");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "GetVersion"));
@@ -582,22 +610,13 @@ pub mod cluster_service_client {
         pub async fn list_sizes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSizesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListSizesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListSizesResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.ClusterService/ListSizes",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/ListSizes");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "ListSizes"));
@@ -607,47 +626,48 @@ pub mod cluster_service_client {
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CompactResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CompactResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.ClusterService/Compact",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/Compact");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "Compact"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets nodes run without protections that the cluster demands, or cancels such waivers.
+        pub async fn waive_protections(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaiveProtectionsRequest>,
+        ) -> std::result::Result<tonic::Response<super::WaiveProtectionsResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.ClusterService/WaiveProtections",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.ClusterService",
+                "WaiveProtections",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the members of the cluster.
         pub async fn list_nodes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.ClusterService/ListNodes",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/ListNodes");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "ListNodes"));
@@ -1204,10 +1224,10 @@ pub mod counter_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reads and changes counters.
     ///
     /// In an eventual namespace, a counter is a conflict-free replicated data type, and the namespace
@@ -1240,14 +1260,13 @@ pub mod counter_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CounterServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1286,22 +1305,14 @@ pub mod counter_service_client {
         pub async fn get_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCounterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetCounterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetCounterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.CounterService/GetCounter",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.CounterService/GetCounter");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.CounterService", "GetCounter"));
@@ -1311,52 +1322,39 @@ pub mod counter_service_client {
         pub async fn increment_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::IncrementCounterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::IncrementCounterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::IncrementCounterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.CounterService/IncrementCounter",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.CounterService", "IncrementCounter"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.CounterService",
+                "IncrementCounter",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes a counter.
         pub async fn delete_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteCounterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteCounterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::DeleteCounterResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.CounterService/DeleteCounter",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.CounterService/DeleteCounter");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.CounterService", "DeleteCounter"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.CounterService",
+                "DeleteCounter",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1880,10 +1878,10 @@ pub mod kv_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reads and writes keys, in eventual and in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct KvServiceClient<T> {
@@ -1912,14 +1910,13 @@ pub mod kv_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             KvServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1959,20 +1956,14 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Get",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Get");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("ringwood.v1.KvService", "Get"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.KvService", "Get"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores a value.
@@ -1980,20 +1971,14 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PutRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Put",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Put");
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("ringwood.v1.KvService", "Put"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.KvService", "Put"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores a value of any size, which the client sends in pieces. The key keeps its old value
@@ -2002,18 +1987,11 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PutStreamRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/PutStream",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/PutStream");
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "PutStream"));
@@ -2028,18 +2006,11 @@ pub mod kv_service_client {
             tonic::Response<tonic::codec::Streaming<super::GetStreamResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/GetStream",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/GetStream");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "GetStream"));
@@ -2050,18 +2021,11 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::DeleteResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Delete",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Delete");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Delete"));
@@ -2072,18 +2036,11 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ExistsRequest>,
         ) -> std::result::Result<tonic::Response<super::ExistsResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Exists",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Exists");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Exists"));
@@ -2095,18 +2052,11 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ExpireRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Expire",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Expire");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Expire"));
@@ -2118,18 +2068,11 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BatchRequest>,
         ) -> std::result::Result<tonic::Response<super::BatchResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Batch",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Batch");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Batch"));
@@ -2144,18 +2087,11 @@ pub mod kv_service_client {
             tonic::Response<tonic::codec::Streaming<super::ScanResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/Scan",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Scan");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Scan"));
@@ -2167,22 +2103,13 @@ pub mod kv_service_client {
         pub async fn read_changes(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadChangesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadChangesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ReadChangesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.KvService/ReadChanges",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/ReadChanges");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "ReadChanges"));
@@ -2333,10 +2260,10 @@ pub mod lease_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Manages leases. When a lease ends, the keys that are attached to it are deleted. A lease belongs
     /// to one shard of a strong namespace, and so do its keys.
     #[derive(Debug, Clone)]
@@ -2366,14 +2293,13 @@ pub mod lease_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LeaseServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2412,22 +2338,13 @@ pub mod lease_service_client {
         pub async fn grant_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::GrantLeaseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GrantLeaseResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GrantLeaseResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LeaseService/GrantLease",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/GrantLease");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "GrantLease"));
@@ -2437,22 +2354,12 @@ pub mod lease_service_client {
         pub async fn get_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::GetLeaseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetLeaseResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetLeaseResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LeaseService/GetLease",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/GetLease");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "GetLease"));
@@ -2462,22 +2369,13 @@ pub mod lease_service_client {
         pub async fn list_leases(
             &mut self,
             request: impl tonic::IntoRequest<super::ListLeasesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListLeasesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListLeasesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LeaseService/ListLeases",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/ListLeases");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "ListLeases"));
@@ -2487,47 +2385,33 @@ pub mod lease_service_client {
         pub async fn keep_lease_alive(
             &mut self,
             request: impl tonic::IntoRequest<super::KeepLeaseAliveRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::KeepLeaseAliveResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::KeepLeaseAliveResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LeaseService/KeepLeaseAlive",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/KeepLeaseAlive");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.LeaseService", "KeepLeaseAlive"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.LeaseService",
+                "KeepLeaseAlive",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Ends a lease and deletes its keys.
         pub async fn revoke_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeLeaseRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RevokeLeaseResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::RevokeLeaseResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LeaseService/RevokeLease",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/RevokeLease");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "RevokeLease"));
@@ -2593,10 +2477,10 @@ pub mod lock_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Acquires and releases locks. A lock is a key of a strong namespace that was created under a lease.
     /// It is released when the lease ends.
     #[derive(Debug, Clone)]
@@ -2626,14 +2510,13 @@ pub mod lock_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LockServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2673,22 +2556,13 @@ pub mod lock_service_client {
         pub async fn acquire_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::AcquireLockRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AcquireLockResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::AcquireLockResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LockService/AcquireLock",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LockService/AcquireLock");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LockService", "AcquireLock"));
@@ -2698,22 +2572,13 @@ pub mod lock_service_client {
         pub async fn release_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::ReleaseLockRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReleaseLockResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ReleaseLockResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.LockService/ReleaseLock",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LockService/ReleaseLock");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LockService", "ReleaseLock"));
@@ -3046,16 +2911,10 @@ pub struct SplitNamespaceResponse {
     pub running: ::prost::alloc::vec::Vec<u32>,
     /// The shards that a later call may split, each with the reason for the delay.
     #[prost(btree_map = "uint32, string", tag = "4")]
-    pub waiting: ::prost::alloc::collections::BTreeMap<
-        u32,
-        ::prost::alloc::string::String,
-    >,
+    pub waiting: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
     /// The shards that cannot split, each with the reason.
     #[prost(btree_map = "uint32, string", tag = "5")]
-    pub skipped: ::prost::alloc::collections::BTreeMap<
-        u32,
-        ::prost::alloc::string::String,
-    >,
+    pub skipped: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
     /// Whether no shard is running or waiting.
     #[prost(bool, tag = "6")]
     pub done: bool,
@@ -3187,10 +3046,10 @@ pub mod namespace_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Manages namespaces. A namespace is a separate set of keys with its own policy.
     #[derive(Debug, Clone)]
     pub struct NamespaceServiceClient<T> {
@@ -3219,14 +3078,13 @@ pub mod namespace_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NamespaceServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3265,244 +3123,179 @@ pub mod namespace_service_client {
         pub async fn create_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::CreateNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/CreateNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "CreateNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "CreateNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Describes a namespace.
         pub async fn get_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::GetNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::GetNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.NamespaceService/GetNamespace",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.NamespaceService/GetNamespace");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.NamespaceService", "GetNamespace"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "GetNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Returns one page of the namespaces, ordered by name.
         pub async fn list_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNamespacesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNamespacesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListNamespacesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/ListNamespaces",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "ListNamespaces"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "ListNamespaces",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Changes the policy of a namespace.
         pub async fn update_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/UpdateNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "UpdateNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "UpdateNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Drops a namespace and all its keys, into the trash if that is on. `default` cannot be dropped.
         pub async fn delete_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::DeleteNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/DeleteNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "DeleteNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "DeleteNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the namespaces in the trash.
         pub async fn list_dropped_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDroppedNamespacesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDroppedNamespacesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListDroppedNamespacesResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/ListDroppedNamespaces",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "ringwood.v1.NamespaceService",
-                        "ListDroppedNamespaces",
-                    ),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "ListDroppedNamespaces",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Brings a namespace back from the trash. Its tokens stay revoked.
         pub async fn undrop_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::UndropNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UndropNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UndropNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/UndropNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "UndropNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "UndropNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes namespaces from the trash.
         pub async fn purge_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::PurgeNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PurgeNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::PurgeNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/PurgeNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "PurgeNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "PurgeNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Moves the home of a strong namespace. The shards move their votes in the background.
         pub async fn set_namespace_home(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNamespaceHomeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetNamespaceHomeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::SetNamespaceHomeResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/SetNamespaceHome",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "SetNamespaceHome"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "SetNamespaceHome",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Splits each shard of a strong namespace once. A call starts the splits that can run now, so repeat
@@ -3510,27 +3303,20 @@ pub mod namespace_service_client {
         pub async fn split_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::SplitNamespaceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SplitNamespaceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::SplitNamespaceResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/SplitNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("ringwood.v1.NamespaceService", "SplitNamespace"),
-                );
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.NamespaceService",
+                "SplitNamespace",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3649,10 +3435,10 @@ pub mod set_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reads and changes sets of strings. A set is a conflict-free replicated data type, and its
     /// namespace must have the conflict policy of a set.
     #[derive(Debug, Clone)]
@@ -3682,14 +3468,13 @@ pub mod set_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SetServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3729,18 +3514,11 @@ pub mod set_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetSetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetSetResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.SetService/GetSet",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/GetSet");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "GetSet"));
@@ -3750,22 +3528,12 @@ pub mod set_service_client {
         pub async fn update_set(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateSetRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateSetResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::UpdateSetResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.SetService/UpdateSet",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/UpdateSet");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "UpdateSet"));
@@ -3775,22 +3543,12 @@ pub mod set_service_client {
         pub async fn delete_set(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteSetRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteSetResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::DeleteSetResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.SetService/DeleteSet",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/DeleteSet");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "DeleteSet"));
@@ -4113,10 +3871,10 @@ pub mod transaction_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Runs transactions in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct TransactionServiceClient<T> {
@@ -4145,14 +3903,13 @@ pub mod transaction_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TransactionServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4192,25 +3949,18 @@ pub mod transaction_service_client {
         pub async fn transact(
             &mut self,
             request: impl tonic::IntoRequest<super::TransactRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::TransactResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::TransactResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.TransactionService/Transact",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.TransactionService/Transact");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.TransactionService", "Transact"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.TransactionService",
+                "Transact",
+            ));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -4367,10 +4117,10 @@ pub mod watch_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Streams the changes of keys in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct WatchServiceClient<T> {
@@ -4399,14 +4149,13 @@ pub mod watch_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             WatchServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4454,18 +4203,11 @@ pub mod watch_service_client {
             tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.WatchService/Watch",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.WatchService/Watch");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.WatchService", "Watch"));
@@ -4480,21 +4222,17 @@ pub mod watch_service_client {
             tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.WatchService/WatchWithOptions",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.WatchService/WatchWithOptions");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.WatchService", "WatchWithOptions"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.WatchService",
+                "WatchWithOptions",
+            ));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -4732,10 +4470,10 @@ pub mod version_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use,
+        clippy::double_must_use
     )]
-    use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    use tonic::codegen::*;
     /// Reads and restores the past of a namespace that has the policy `keep_versions_seconds`.
     ///
     /// A time is text: RFC 3339, Unix milliseconds, or a duration ago such as `10m`. A moment outside the
@@ -4767,14 +4505,13 @@ pub mod version_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    http::Request<tonic::body::Body>,
+                    Response = http::Response<
+                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                    >,
                 >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
+                Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             VersionServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4814,18 +4551,11 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetAtRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.VersionService/GetAt",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/GetAt");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "GetAt"));
@@ -4836,18 +4566,11 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ScanAtRequest>,
         ) -> std::result::Result<tonic::Response<super::ScanAtResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.VersionService/ScanAt",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/ScanAt");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "ScanAt"));
@@ -4857,25 +4580,19 @@ pub mod version_service_client {
         pub async fn list_versions(
             &mut self,
             request: impl tonic::IntoRequest<super::ListVersionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListVersionsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+        ) -> std::result::Result<tonic::Response<super::ListVersionsResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.VersionService/ListVersions",
-            );
+            let path =
+                http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/ListVersions");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.VersionService", "ListVersions"));
+            req.extensions_mut().insert(GrpcMethod::new(
+                "ringwood.v1.VersionService",
+                "ListVersions",
+            ));
             self.inner.unary(req, path, codec).await
         }
         /// Takes one step in returning keys to an earlier moment. Repeat it with each returned cursor.
@@ -4883,18 +4600,11 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RevertRequest>,
         ) -> std::result::Result<tonic::Response<super::RevertResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/ringwood.v1.VersionService/Revert",
-            );
+            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/Revert");
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "Revert"));

@@ -224,6 +224,7 @@ impl Gate {
                 | Op::ClusterRepair
                 | Op::ClusterUpgradeHold
                 | Op::ClusterUpgradeFinish
+                | Op::ClusterWaive
                 | Op::ClusterSet,
             ) => "cluster",
             Some(

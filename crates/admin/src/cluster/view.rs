@@ -20,6 +20,7 @@ use ringwood_service::{RequestContext, Result};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::{doubts, faults, locate, progress, regions, ring, settings, upgrade};
+use crate::protections;
 
 /// The operations that report the state of the cluster, as this node sees it.
 ///
@@ -211,6 +212,7 @@ pub(crate) fn summarize(
         peer_protocol: topology.protocol(),
         upgrade_blocked_by: Vec::new(),
         upgrade_held: topology.is_upgrade_held(),
+        protections: protections::describe(topology),
         rebuilding: replicas.filter(|replica| replica.rebuilding).count(),
         nodes_heard: nodes_reporting,
         hints_waiting: backlog.hints,

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use ringwood_api::json::{
     CanStopReply, ChangeReply, ClusterReply, LeadershipReply, MaintenanceBody, MaintenanceReply,
-    MovesReply, NodeState, NodesReply, PartitionsReply, PlanReply, RegionsReply, RepairReply,
-    RingReply, SettingsBody, SettingsReply, ShardsReply, UpgradeReply, WhereReply,
+    MovesReply, NodeState, NodesReply, PartitionsReply, PlanReply, ProtectionsReply, RegionsReply,
+    RepairReply, RingReply, SettingsBody, SettingsReply, ShardsReply, UpgradeReply, WaiveBody,
+    WhereReply,
 };
 use ringwood_node::DEFAULT_NAMESPACE;
 use ringwood_service::auth::{Operation, Target};
@@ -12,6 +13,7 @@ use ringwood_service::{RequestContext, Result};
 
 use super::{Guarded, Pending};
 use crate::cluster::{ClusterControl, ClusterView, Stopping};
+use crate::protections::Waivers;
 use crate::status::Status;
 
 guarded!(ClusterView {
@@ -91,6 +93,22 @@ impl<'a> Guarded<'a, ClusterControl<'a>> {
             let (control, mut pass) = self.enter(context, Operation::ClusterSet, Target::NONE)?;
             pass.note("settings", &serde_json::json!(changes).to_string());
             pass.finish(control.update_settings(context, changes).await)
+        })
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl<'a> Guarded<'a, Waivers<'a>> {
+    /// Runs [`Waivers::waive`]. The audit log gets the protections, and whether their waivers end.
+    pub fn waive(
+        self,
+        context: &'a RequestContext<'_>,
+        body: &'a WaiveBody,
+    ) -> Pending<'a, ProtectionsReply> {
+        Box::pin(async move {
+            let (waivers, mut pass) = self.enter(context, Operation::ClusterWaive, Target::NONE)?;
+            pass.note("settings", &serde_json::json!(body).to_string());
+            pass.finish(waivers.waive(context, body).await)
         })
     }
 }

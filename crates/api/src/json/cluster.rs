@@ -1,6 +1,7 @@
 //! Bodies of the `/v1/cluster` routes that report the state of the cluster.
 
 pub(super) mod finding;
+pub(super) mod protections;
 pub(super) mod stopping;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use utoipa::ToSchema;
 use super::cluster_shards::ShardsSummary;
 use super::fault::{BlockedRow, FaultRow};
 use super::region::RegionRow;
+use protections::ProtectionsReply;
 
 /// A summary of the cluster. The figures for pending work are 0 in an idle, healthy cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -61,6 +63,8 @@ pub struct ClusterReply {
     pub upgrade_blocked_by: Vec<String>,
     /// Whether an operator keeps `peer_protocol` and the stored formats, to be able to roll back.
     pub upgrade_held: bool,
+    /// The protections that every node must have.
+    pub protections: ProtectionsReply,
     /// Replicas that lost data and are being rebuilt.
     pub rebuilding: usize,
     /// The number of nodes that reported the hint, repair and scrub figures below.

@@ -2,7 +2,7 @@
 //! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
-//! finished. `settings`, `regions`, `upgrade` and `hot_keys` implement the commands of these names,
+//! finished. `settings`, `regions`, `upgrade`, `waive` and `hot_keys` implement the commands of these names,
 //! `stopping` has `can-stop` and `maintenance`, `departure` follows a node that goes, and `rows` formats responses as text.
 
 mod departure;
@@ -13,6 +13,7 @@ mod rows;
 mod settings;
 mod stopping;
 mod upgrade;
+mod waive;
 
 use std::time::Duration;
 use std::{io, thread};
@@ -37,6 +38,7 @@ use regions::Region;
 use settings::Settings;
 use stopping::{CanStop, Maintenance};
 use upgrade::Upgrade;
+use waive::Waive;
 
 /// Polling interval of `--wait`.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -132,6 +134,7 @@ pub(crate) enum Cluster {
     },
     HotKeys(HotKeys),
     Settings(Settings),
+    Waive(Waive),
     #[command(subcommand)]
     Upgrade(Upgrade),
 }
@@ -248,6 +251,7 @@ impl Cluster {
             Self::Where { key } => locate(client, &key, format)?,
             Self::HotKeys(hot_keys) => hot_keys.run(client, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
+            Self::Waive(waive) => waive.run(client, format)?,
             Self::Upgrade(upgrade) => upgrade.run(client, format)?,
         }
         Ok(Outcome::Done)

@@ -29,6 +29,7 @@ mod large;
 mod limits;
 mod operations;
 mod ownerless;
+mod protections;
 mod s3;
 mod sdk;
 mod settings;

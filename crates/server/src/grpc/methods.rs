@@ -209,6 +209,7 @@ methods! {
     "/ringwood.v1.ClusterService/GetVersion" "node_get" unary cluster::version;
     "/ringwood.v1.ClusterService/ListSizes" "cluster_sizes" unary cluster::sizes;
     "/ringwood.v1.ClusterService/Compact" "node_compact" unary cluster::compact;
+    "/ringwood.v1.ClusterService/WaiveProtections" "cluster_waive" unary cluster::waive;
     "/grpc.health.v1.Health/Check" "readyz" unary health::check;
     "/grpc.health.v1.Health/Watch" "readyz" streaming health::watch;
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" "openapi" bidirectional reflection::v1;

@@ -173,6 +173,7 @@ operations! {
     ClusterAcceptLoss "cluster_accept_loss" Admin Administer;
     ClusterRepair "cluster_repair" Admin Administer;
     ClusterSet "cluster_set" Admin Administer;
+    ClusterWaive "cluster_waive" Admin Administer;
     ClusterUpgradeHold "cluster_upgrade_hold" Admin Administer;
     ClusterUpgradeFinish "cluster_upgrade_finish" Admin Administer;
     NodeGet "node_get" Monitoring Connect;

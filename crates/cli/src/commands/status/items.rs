@@ -1,8 +1,9 @@
 //! The resource section of the status page: data, disk, memory, cache, levels, log, clients and
 //! backups.
 
-use ringwood_api::json::{BackupStatus, EncryptionState, NodeState};
+use ringwood_api::json::{BackupStatus, EncryptionState, NodeState, ProtectionsReply};
 use ringwood_cli_core::ui::human;
+use ringwood_cli_core::ui::output::printable;
 use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
 
 use super::figures::Figures;
@@ -123,9 +124,28 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
             bar: Some(share(checkpoint.bytes_done, lossy(checkpoint.bytes))),
         });
     }
+    items.extend(
+        protections(&now.cluster.summary.protections).map(|text| item("protections", text)),
+    );
     items.extend(now.node.encryption.as_ref().map(encryption_item));
     items.extend(now.backups.iter().flat_map(backups));
     items
+}
+
+/// Describes the demanded and the waived protections, and those that only some members are known to have.
+fn protections(reply: &ProtectionsReply) -> Option<String> {
+    let is_open = |name: &&String| !reply.demanded.contains(name) && !reply.waived.contains(name);
+    let partial = reply.gaps.iter().map(|gap| &gap.protection).filter(is_open);
+    let partial: Vec<String> = partial.cloned().collect();
+    let groups = [
+        ("demanded", &reply.demanded),
+        ("waived", &reply.waived),
+        ("on some nodes", &partial),
+    ];
+    let parts = (groups.iter().filter(|(_, names)| !names.is_empty()))
+        .map(|(state, names)| format!("{state}: {}", names.join(", ")));
+    let text = parts.collect::<Vec<_>>().join("; ");
+    (!text.is_empty()).then(|| printable(text.as_bytes()))
 }
 
 fn encryption_item(state: &EncryptionState) -> Item {

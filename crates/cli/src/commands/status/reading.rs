@@ -401,7 +401,7 @@ impl Reading {
 }
 
 /// Completes the cluster summary and members. Both are empty for an older server without the cluster
-/// API. A standalone node has only its shards, faults, blocked work and upgrade hold.
+/// API. A standalone node has only its shards, faults, blocked work, protections and upgrade hold.
 fn complete_cluster(
     client: &Client,
     summary: Result<ClusterReply, ClientError>,
@@ -416,6 +416,7 @@ fn complete_cluster(
             cluster.summary.blocked = standalone.blocked;
             cluster.summary.peer_protocol = standalone.peer_protocol;
             cluster.summary.upgrade_held = standalone.upgrade_held;
+            cluster.summary.protections = standalone.protections;
             return Ok((cluster, Vec::new()));
         }
         Err(error) if error.kind() == ErrorKind::Rejected => {

@@ -1,6 +1,8 @@
 //! Handlers for `ClusterService`.
 
-use ringwood_api::json::{BlockedRow, ClusterReply, NodeRow, RegionRow, ShardsSummary};
+use ringwood_api::json::{
+    BlockedRow, ClusterReply, NodeRow, ProtectionsReply, RegionRow, ShardsSummary, WaiveBody,
+};
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
 
@@ -33,6 +35,7 @@ pub(in crate::grpc) async fn status(
         peer_protocol: summary.peer_protocol.into(),
         upgrade_blocked_by: summary.upgrade_blocked_by,
         upgrade_held: summary.upgrade_held,
+        protections: Some(protections(summary.protections)),
         waiting_for: summary.awaits,
         failure_guard: summary.brake,
     })
@@ -63,6 +66,21 @@ pub(in crate::grpc) async fn sizes(
     })
 }
 
+pub(in crate::grpc) async fn waive(
+    call: &Call,
+    request: pb::WaiveProtectionsRequest,
+) -> Result<pb::WaiveProtectionsResponse> {
+    let body = WaiveBody {
+        protections: request.protections,
+        cancel: request.cancel,
+    };
+    let waivers = call.app.admin.waivers();
+    let reply = waivers.waive(&call.context(), &body).await?;
+    Ok(pb::WaiveProtectionsResponse {
+        protections: Some(protections(reply)),
+    })
+}
+
 pub(in crate::grpc) async fn compact(
     call: &Call,
     _: pb::CompactRequest,
@@ -88,6 +106,19 @@ pub(in crate::grpc) async fn nodes(
     let rows = view.nodes(&call.context()).await?.nodes;
     let nodes = rows.into_iter().map(node).collect();
     Ok(pb::ListNodesResponse { nodes })
+}
+
+fn protections(reply: ProtectionsReply) -> pb::ProtectionSummary {
+    let gaps = reply.gaps.into_iter().map(|gap| pb::ProtectionGap {
+        protection: gap.protection,
+        lacking: gap.lacking,
+        unreported: gap.unreported,
+    });
+    pb::ProtectionSummary {
+        demanded: reply.demanded,
+        waived: reply.waived,
+        gaps: gaps.collect(),
+    }
 }
 
 fn partitions(summary: &ClusterReply) -> pb::PartitionSummary {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    ApplyBody, MaintenanceBody, NodeBody, ReplaceBody, SettingsBody, base64_decode,
+    ApplyBody, MaintenanceBody, NodeBody, ReplaceBody, SettingsBody, WaiveBody, base64_decode,
 };
 use ringwood_node::HotKeysReport;
 use ringwood_service::auth::Operation;
@@ -102,6 +102,10 @@ actions! {
     /// Lift the hold and switch on the features of this release
     POST "/v1/cluster/upgrade/finish" => command(cluster_control.finish_upgrade),
         "cluster_upgrade_finish" AdminWrite ClusterUpgradeFinish, reply: json::<UpgradeReply>();
+    /// Let nodes run without demanded protections
+    POST "/v1/cluster/waive" => waive,
+        "cluster_waive" AdminWrite ClusterWaive, body: json::<WaiveBody>(),
+        reply: json::<ProtectionsReply>();
     /// Read the cluster settings
     GET "/v1/cluster/settings" => forward(cluster_view.settings),
         "cluster_settings" Monitor ClusterSettings, reply: json::<SettingsReply>();
@@ -182,6 +186,12 @@ async fn can_stop(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let stopping = call.app.admin.stopping();
     Ok(json::ok(&stopping.can_stop(&call.context, &names).await?))
+}
+
+async fn waive(call: &mut Call<'_>) -> Result<FullResponse> {
+    let body: WaiveBody = call.arguments().await?;
+    let waivers = call.app.admin.waivers();
+    Ok(json::ok(&waivers.waive(&call.context, &body).await?))
 }
 
 async fn maintenance(call: &mut Call<'_>) -> Result<FullResponse> {

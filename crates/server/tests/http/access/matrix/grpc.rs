@@ -66,7 +66,7 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         "Expire" => (WRITE, request!(ExpireRequest { namespace: name(), key: key(), ttl: Some(pb::Ttl { kind: Some(pb::ttl::Kind::Never(true)) }) })),
         "ListLeases" => (READ_NAMESPACE, request!(ListLeasesRequest { namespace: name() })),
         "GetVersion" | "ListSizes" => (ANY_TOKEN, Vec::new()),
-        "Compact" => (ADMINISTER, Vec::new()),
+        "Compact" | "WaiveProtections" => (ADMINISTER, Vec::new()),
         "Scan" => (READ, request!(ScanRequest { namespace: name(), prefix: key() })),
         "ReadChanges" => (READ, request!(ReadChangesRequest { namespace: name(), prefix: key() })),
         "GetCounter" => (READ, request!(GetCounterRequest { namespace: name(), key: key() })),

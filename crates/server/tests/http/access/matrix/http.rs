@@ -141,6 +141,7 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "cluster_leave" | "cluster_stay" | "cluster_remove" => return body(json!({"node": "x"})),
         "cluster_can_stop" => return (MONITOR, "?nodes=x", Value::Null),
         "cluster_maintenance" => return body(json!({"node": "x", "seconds": 0})),
+        "cluster_waive" => return body(json!({"protections": ["tokens"], "cancel": true})),
         "cluster_replace" => return body(json!({"old": "x", "new": "y"})),
         "node_checkpoint" => return body(json!({"to": "relative"})),
         "backup_list" => return (ADMINISTER, "?url=invalid", Value::Null),
