@@ -13,6 +13,9 @@ pub enum Defect {
     /// The certificate has X.509 version 1 or 2.
     #[error("it is not X.509 version 3; issue it with an extended key usage")]
     OldVersion,
+    /// The certificate has key usages, but none that a TLS handshake can use.
+    #[error("its key usage does not allow TLS; issue it with keyUsage=digitalSignature")]
+    KeyUsage,
     /// An issuer lacks `CA:TRUE`.
     #[error("its issuer is not marked as a CA; issue it from one with basicConstraints=CA:TRUE")]
     IssuerIsNoCa,

@@ -8,6 +8,7 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use crate::masking::mask;
 use crate::profile::Purpose;
 use crate::roots::Roots;
 
@@ -20,7 +21,7 @@ macro_rules! signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature, &self.algorithms)
+            verify_tls12_signature(message, &mask(certificate), signature, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -29,7 +30,7 @@ macro_rules! signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            verify_tls13_signature(message, &mask(certificate), signature, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -48,7 +49,7 @@ impl ServerCertVerifier for Roots {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.verify(certificate, intermediates, Purpose::Server, None, now)?;
-        verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
+        verify_server_name(&ParsedCertificate::try_from(&mask(certificate))?, host)?;
         Ok(ServerCertVerified::assertion())
     }
 

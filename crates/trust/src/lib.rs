@@ -7,6 +7,8 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `roots` | [`Roots`], which verifies a chain and returns its authorities |
+//! | `hierarchy` | Finds the intermediates of a CA file, which do not end a path |
+//! | `masking` | Hides from `webpki` the fields that it would misjudge |
 //! | `profile` | Reads the fields of a certificate that `webpki` does not expose |
 //! | `uri` | Name constraints on URIs |
 //! | `handshake` | Lets rustls use [`Roots`] for both ends of a connection |
@@ -18,10 +20,13 @@
 
 mod error;
 mod handshake;
+mod hierarchy;
+mod masking;
 mod profile;
 mod roots;
 mod uri;
 
 pub use error::Defect;
+pub use masking::keys_match;
 pub use profile::Purpose;
 pub use roots::Roots;

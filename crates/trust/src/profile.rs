@@ -3,6 +3,8 @@
 //! A full X.509 parser would be a large part of the Rust client's build. This one only splits DER
 //! values, and leaves it to `webpki` to refuse a certificate that is not well formed.
 
+use rustls::pki_types::SignatureVerificationAlgorithm;
+
 use crate::error::Defect;
 
 const BOOLEAN: u8 = 1;
@@ -10,7 +12,7 @@ const INTEGER: u8 = 2;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 const PERMITTED: u8 = 0xa0;
-/// The tags of `uniformResourceIdentifier` and of `ediPartyName`, which the module `uri` uses in its place.
+/// The tags of `uniformResourceIdentifier` and of `ediPartyName`, which the module `masking` uses in its place.
 const URI: u8 = 0x86;
 pub(crate) const HIDDEN_URI: u8 = 0xa5;
 
@@ -23,7 +25,18 @@ const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 37, 0];
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
-/// The bit of `keyCertSign` in the first byte of the key usages.
+/// `certificatePolicies`, `policyMappings`, `policyConstraints` and `inhibitAnyPolicy`. They restrict only
+/// a verifier that demands a policy.
+const POLICIES: [&[u8]; 4] = [
+    &[0x55, 0x1d, 32],
+    &[0x55, 0x1d, 33],
+    &[0x55, 0x1d, 36],
+    &[0x55, 0x1d, 54],
+];
+/// Bits in the first byte of the key usages.
+const DIGITAL_SIGNATURE: u8 = 0x80;
+const KEY_ENCIPHERMENT: u8 = 0x20;
+const KEY_AGREEMENT: u8 = 8;
 const KEY_CERT_SIGN: u8 = 4;
 
 /// The end of a connection that a certificate identifies.
@@ -49,14 +62,21 @@ pub(crate) struct Value<'a> {
 pub(crate) struct Profile<'a> {
     /// The part that the issuer has signed.
     pub(crate) signed: &'a [u8],
+    signature_algorithm: &'a [u8],
+    signature: &'a [u8],
+    /// The first and the last moment at which the certificate is valid.
+    pub(crate) validity: Vec<Value<'a>>,
     pub(crate) issuer: &'a [u8],
     pub(crate) subject: &'a [u8],
     /// The `SubjectPublicKeyInfo`.
     pub(crate) key: &'a [u8],
     is_version_1: bool,
     is_ca: Option<bool>,
-    path_len_max: Option<usize>,
-    signs_certificates: Option<bool>,
+    /// The digits of the `pathLenConstraint`.
+    pub(crate) path_len: Option<&'a [u8]>,
+    key_usages: Option<u8>,
+    /// The byte that marks each extension about policies as critical.
+    pub(crate) critical_policies: Vec<&'a [u8]>,
     purposes: Option<Vec<Value<'a>>>,
     pub(crate) uris: Vec<&'a [u8]>,
     /// The name constraints on URIs.
@@ -67,14 +87,16 @@ pub(crate) struct Profile<'a> {
 impl<'a> Profile<'a> {
     /// Returns `None` for a malformed certificate.
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let signed = *members(der)?.first()?;
+        let [signed, signature_algorithm, signature] = members(der)?[..] else {
+            return None;
+        };
         let fields = split(signed.content)?;
         let is_version_1 = fields.first()?.tag != VERSION;
         let [
             _serial,
             _algorithm,
             issuer,
-            _validity,
+            validity,
             subject,
             key,
             rest @ ..,
@@ -84,6 +106,9 @@ impl<'a> Profile<'a> {
         };
         let mut profile = Self {
             signed: signed.whole,
+            signature_algorithm: signature_algorithm.content,
+            signature: signature.content,
+            validity: split(validity.content)?,
             issuer: issuer.whole,
             subject: subject.whole,
             key: key.whole,
@@ -93,6 +118,12 @@ impl<'a> Profile<'a> {
         for list in rest.iter().filter(|field| field.tag == EXTENSIONS) {
             for extension in members(list.content)? {
                 let parts = split(extension.content)?;
+                if let [id, flag, _] = parts[..]
+                    && POLICIES.contains(&id.content)
+                    && flag.content == [0xff]
+                {
+                    profile.critical_policies.push(flag.content);
+                }
                 profile.read_extension(parts.first()?.content, parts.last()?.content)?;
             }
         }
@@ -101,6 +132,38 @@ impl<'a> Profile<'a> {
 
     pub(crate) fn is_self_issued(&self) -> bool {
         self.issuer == self.subject
+    }
+
+    /// Returns whether the key of `issuer` has signed this certificate with one of the `algorithms`.
+    pub(crate) fn is_signed_by(
+        &self,
+        issuer: &Profile<'_>,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> bool {
+        let Some(&[key_algorithm, key]) = members(issuer.key).as_deref() else {
+            return false;
+        };
+        // The first byte of a bit string is the number of unused bits.
+        let ([0, key @ ..], [0, signature @ ..]) = (key.content, self.signature) else {
+            return false;
+        };
+        algorithms.iter().any(|one| {
+            *one.public_key_alg_id() == *key_algorithm.content
+                && *one.signature_alg_id() == *self.signature_algorithm
+                && one.verify_signature(key, self.signed, signature).is_ok()
+        })
+    }
+
+    /// Checks that the key usages allow the key to be used in a handshake. The rule is OpenSSL's.
+    pub(crate) fn check_key_usage(&self, purpose: Purpose) -> Result<(), Defect> {
+        let suitable = match purpose {
+            Purpose::Server => DIGITAL_SIGNATURE | KEY_AGREEMENT | KEY_ENCIPHERMENT,
+            Purpose::Client => DIGITAL_SIGNATURE | KEY_AGREEMENT,
+        };
+        match self.key_usages {
+            Some(bits) if bits & suitable == 0 => Err(Defect::KeyUsage),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the extended key usages allow `purpose`.
@@ -115,13 +178,14 @@ impl<'a> Profile<'a> {
 
     /// Checks that the certificate may sign others.
     pub(crate) fn check_is_ca(&self) -> Result<(), Defect> {
+        let signs_certificates = self.key_usages.map(|bits| bits & KEY_CERT_SIGN != 0);
         // Like OpenSSL, accept the two kinds of root that predate the basic constraints.
         let is_old_root =
-            self.is_version_1 && self.is_self_issued() || self.signs_certificates == Some(true);
+            self.is_version_1 && self.is_self_issued() || signs_certificates == Some(true);
         if !self.is_ca.unwrap_or(is_old_root) {
             return Err(Defect::IssuerIsNoCa);
         }
-        match self.signs_certificates {
+        match signs_certificates {
             Some(false) => Err(Defect::IssuerMayNotSign),
             _ => Ok(()),
         }
@@ -134,7 +198,7 @@ impl<'a> Profile<'a> {
             return Err(Defect::IssuerPurpose);
         }
         let path_len = below.iter().filter(|ca| !ca.is_self_issued()).count();
-        match self.path_len_max {
+        match self.path_len.map(number) {
             Some(max) if path_len > max => Err(Defect::PathLength),
             _ => Ok(()),
         }
@@ -146,12 +210,12 @@ impl<'a> Profile<'a> {
                 let fields = members(value)?;
                 let find = |tag| fields.iter().find(|field| field.tag == tag);
                 self.is_ca = Some(find(BOOLEAN).is_some_and(|flag| flag.content == [0xff]));
-                self.path_len_max = find(INTEGER).map(|len| number(len.content));
+                self.path_len = find(INTEGER).map(|len| len.content);
             }
             KEY_USAGE => {
                 // The first byte is the number of unused bits.
                 let bits = split(value)?.first()?.content.get(1).copied();
-                self.signs_certificates = Some(bits.unwrap_or(0) & KEY_CERT_SIGN != 0);
+                self.key_usages = Some(bits.unwrap_or(0));
             }
             EXTENDED_KEY_USAGE => self.purposes = Some(members(value)?),
             ALTERNATIVE_NAMES => {

@@ -1,35 +1,39 @@
 //! [`Roots`]: the trusted certificates, and the verification of a chain against them.
 
 use std::cell::RefCell;
+use std::sync::OnceLock;
 use std::{fmt, ptr};
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use crate::error::convert;
+use crate::hierarchy::{Hierarchy, Trusted};
+use crate::masking::{Originals, Unmasking, mask};
 use crate::profile::{Profile, Purpose};
-use crate::uri::{self, Unhiding};
+use crate::uri;
 
 type Result<T> = std::result::Result<T, CertificateError>;
 
 /// The certificates of a CA file. Each one is trusted as itself, and a CA also as an issuer.
 ///
-/// The validity of a CA in the file is not checked.
+/// The validity of a CA in the file is not checked. The constraints of its issuers in the file apply to it.
 pub struct Roots {
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
     /// The issuers from which a client should choose its certificate.
     pub(crate) hints: Vec<DistinguishedName>,
-    certificates: Vec<CertificateDer<'static>>,
-    /// The anchor of each certificate.
-    anchors: Vec<TrustAnchor<'static>>,
-    /// The CAs that another CA has issued. A path may continue through them.
-    intermediates: Vec<CertificateDer<'static>>,
+    certificates: Vec<Trusted>,
+    /// Follows from `certificates`, at the first verification.
+    hierarchy: OnceLock<Hierarchy>,
 }
 
 /// The certificate that is being verified.
 struct Leaf<'a> {
+    original: &'a CertificateDer<'a>,
+    copy: &'a CertificateDer<'a>,
+    /// The parsed copy.
     parsed: EndEntityCert<'a>,
     profile: Profile<'a>,
     purpose: Purpose,
@@ -44,8 +48,7 @@ impl Roots {
             algorithms,
             hints: Vec::new(),
             certificates: Vec::new(),
-            anchors: Vec::new(),
-            intermediates: Vec::new(),
+            hierarchy: OnceLock::new(),
         }
     }
 
@@ -54,21 +57,18 @@ impl Roots {
     /// # Errors
     /// Fails if it is malformed.
     pub fn add(&mut self, der: CertificateDer<'static>) -> Result<()> {
-        let copy = uri::hide_constraints(&der);
+        let copy = mask(&der);
         let anchor = webpki::anchor_from_trusted_cert(&copy).map_err(convert)?;
         let profile = parse(&der)?;
-        let is_ca = profile.check_is_ca().is_ok();
-        if is_ca && !profile.is_self_issued() {
-            self.intermediates.push(der.clone());
-        }
-        let hint = if is_ca {
+        let hint = if profile.check_is_ca().is_ok() {
             profile.subject
         } else {
             profile.issuer
         };
         self.hints.push(hint.to_vec().into());
-        self.anchors.push(anchor.to_owned());
-        self.certificates.push(der);
+        let anchor = anchor.to_owned();
+        self.certificates.push(Trusted { der, anchor });
+        self.hierarchy.take();
         Ok(())
     }
 
@@ -101,20 +101,25 @@ impl Roots {
         name: Option<&str>,
         now: UnixTime,
     ) -> Result<Vec<Vec<u8>>> {
+        let copy = mask(certificate);
         let mut leaf = Leaf {
-            parsed: EndEntityCert::try_from(certificate).map_err(convert)?,
+            original: certificate,
+            copy: &copy,
+            parsed: EndEntityCert::try_from(&copy).map_err(convert)?,
             profile: parse(certificate)?,
             purpose,
             now,
         };
         let name = name.filter(|name| name.contains("://"));
         leaf.profile.uris.extend(name.map(str::as_bytes));
-        let found = self.find_authorities(&leaf, intermediates);
-        if !(self.certificates.iter()).any(|trusted| trusted[..] == certificate[..]) {
-            return found;
+        let mut found = self.find_authorities(&leaf, intermediates);
+        if (self.certificates.iter()).any(|trusted| trusted.der[..] == certificate[..]) {
+            leaf.check_without_issuer()?;
+            found = Ok([vec![leaf.profile.key.to_vec()], found.unwrap_or_default()].concat());
         }
-        leaf.check_without_issuer()?;
-        Ok([vec![leaf.profile.key.to_vec()], found.unwrap_or_default()].concat())
+        let authorities = found?;
+        leaf.profile.check_key_usage(purpose)?;
+        Ok(authorities)
     }
 
     fn find_authorities(
@@ -122,29 +127,29 @@ impl Roots {
         leaf: &Leaf<'_>,
         sent: &[CertificateDer<'_>],
     ) -> Result<Vec<Vec<u8>>> {
-        let originals = || sent.iter().chain(&self.intermediates);
-        let copies = Vec::from_iter(originals().map(|der| uri::hide_constraints(der)));
-        let pairs = copies.iter().zip(originals());
-        let changed = pairs.filter(|(copy, original)| copy[..] != original[..]);
-        let substitutions: Vec<_> = changed
-            .map(|(copy, original)| Ok((parse(copy)?.signed, parse(original)?.signed)))
-            .collect::<Result<_>>()?;
-        let unhiding = Vec::from_iter(self.algorithms.all.iter().map(|&algorithm| Unhiding {
+        let file = (self.hierarchy)
+            .get_or_init(|| Hierarchy::new(&self.certificates, self.algorithms.all));
+        let copies = sent.iter().map(|der| mask(der));
+        let copies = Vec::from_iter(copies.chain(file.intermediates.iter().cloned()));
+        let pairs = (copies.iter()).zip(sent.iter().chain(&file.intermediate_originals));
+        // The leaf comes first, so that no other certificate can stand in for it.
+        let originals = Originals::new([(leaf.copy, leaf.original)].into_iter().chain(pairs));
+        let unmasking = Vec::from_iter(self.algorithms.all.iter().map(|&algorithm| Unmasking {
             algorithm,
-            substitutions: &substitutions,
+            originals: &originals,
         }));
-        let algorithms = unhiding.iter();
+        let algorithms = unmasking.iter();
         let algorithms = algorithms.map(|one| one as &dyn SignatureVerificationAlgorithm);
 
         // Every path is refused here, so that `webpki` goes on to the next one.
         let paths = RefCell::new(Vec::new());
         let record = |path: &VerifiedPath<'_>| -> std::result::Result<(), webpki::Error> {
-            paths.borrow_mut().push(self.check_path(leaf, path));
+            (paths.borrow_mut()).push(leaf.check_path(path, file, &originals));
             Err(webpki::Error::UnknownIssuer)
         };
         let searched = leaf.parsed.verify_for_usage(
             &Vec::from_iter(algorithms),
-            &self.anchors,
+            &file.anchors,
             &copies,
             leaf.now,
             leaf.usage(),
@@ -165,29 +170,34 @@ impl Roots {
             error => error.map_or(CertificateError::UnknownIssuer, convert),
         }))
     }
+}
 
+impl Leaf<'_> {
     /// Applies the rules that `webpki` lacks to a path that it has accepted. Returns the issuers' keys.
-    fn check_path(&self, leaf: &Leaf<'_>, path: &VerifiedPath<'_>) -> Result<Vec<Vec<u8>>> {
-        let mut roots = self.anchors.iter().zip(&self.certificates);
+    fn check_path(
+        &self,
+        path: &VerifiedPath<'_>,
+        file: &Hierarchy,
+        originals: &Originals<'_>,
+    ) -> Result<Vec<Vec<u8>>> {
+        let mut roots = file.anchors.iter().zip(&file.anchor_originals);
         let root = roots.find(|(anchor, _)| ptr::eq(*anchor, path.anchor()));
-        let (_, root) = root.ok_or(CertificateError::UnknownIssuer)?;
-        let ders = Vec::from_iter(path.intermediate_certificates().map(webpki::Cert::der));
-        let issuers = ders.iter().chain([root]).map(|der| parse(der));
+        let ders = (path.intermediate_certificates()).map(|copy| originals.of(&copy.der()));
+        let ders = ders.chain([root.map(|(_, der)| &der[..])]);
+        let issuers = ders.map(|der| parse(der.ok_or(CertificateError::UnknownIssuer)?));
         let issuers: Vec<_> = issuers.collect::<Result<_>>()?;
         for (depth, issuer) in issuers.iter().enumerate() {
             // INVARIANT trust-1
             let below = &issuers[..depth];
-            issuer.check_issuer(below, leaf.purpose)?;
+            issuer.check_issuer(below, self.purpose)?;
             let uris = below.iter().flat_map(|ca| &ca.uris);
-            for name in uris.chain(&leaf.profile.uris) {
+            for name in uris.chain(&self.profile.uris) {
                 uri::check(issuer, name)?;
             }
         }
         Ok(issuers.iter().map(|issuer| issuer.key.to_vec()).collect())
     }
-}
 
-impl Leaf<'_> {
     const fn usage(&self) -> KeyUsage {
         match self.purpose {
             Purpose::Server => KeyUsage::server_auth(),

@@ -1,38 +1,10 @@
 //! Name constraints on URIs, which limit a CA to one SPIFFE trust domain.
 //!
-//! `webpki` refuses every URI below a CA with such a constraint. It therefore gets a copy of the CA's
-//! certificate in which these constraints have the tag of an unused kind of name, and [`check`]
-//! evaluates them instead. [`Unhiding`] verifies the signature of the copy against the original.
-//!
-//! Both tags count as constraints on URIs. A forged certificate that equals such a copy thus has exactly
-//! the meaning of the original that its issuer has signed.
-
-use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
-};
+//! `webpki` refuses every URI below a CA with such a constraint. The module `masking` therefore hides
+//! these constraints from it, and [`check`] evaluates them instead.
 
 use crate::error::Defect;
-use crate::profile::{HIDDEN_URI, Profile, Value};
-
-/// The signed parts of a certificate's copy and of its original.
-pub(crate) type Substitution<'a> = (&'a [u8], &'a [u8]);
-
-/// Verifies a signature on the copy of a certificate against its original.
-#[derive(Debug)]
-pub(crate) struct Unhiding<'a> {
-    pub(crate) algorithm: &'static dyn SignatureVerificationAlgorithm,
-    pub(crate) substitutions: &'a [Substitution<'a>],
-}
-
-/// Returns a copy of a certificate in which `webpki` finds no constraints on URIs.
-pub(crate) fn hide_constraints(der: &[u8]) -> CertificateDer<'static> {
-    let mut copy = der.to_vec();
-    let profile = Profile::parse(der).unwrap_or_default();
-    for constraint in profile.permitted.iter().chain(&profile.excluded) {
-        copy[constraint.whole.as_ptr().addr() - der.as_ptr().addr()] = HIDDEN_URI;
-    }
-    copy.into()
-}
+use crate::profile::{Profile, Value};
 
 /// Checks a URI against the constraints of `ca` (RFC 5280, section 4.2.1.10).
 pub(crate) fn check(ca: &Profile<'_>, uri: &[u8]) -> Result<(), Defect> {
@@ -69,27 +41,6 @@ fn is_within(host: &[u8], constraint: &[u8]) -> bool {
         _ => 0,
     };
     host[start..].eq_ignore_ascii_case(constraint)
-}
-
-impl SignatureVerificationAlgorithm for Unhiding<'_> {
-    fn verify_signature(
-        &self,
-        key: &[u8],
-        message: &[u8],
-        signature: &[u8],
-    ) -> Result<(), InvalidSignature> {
-        let found = self.substitutions.iter().find(|(copy, _)| *copy == message);
-        let message = found.map_or(message, |(_, original)| original);
-        self.algorithm.verify_signature(key, message, signature)
-    }
-
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.public_key_alg_id()
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.signature_alg_id()
-    }
 }
 
 #[cfg(test)]

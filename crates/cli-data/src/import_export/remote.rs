@@ -7,7 +7,7 @@ use std::{fs, io};
 use anyhow::{Context, Result, bail, ensure};
 use ringwood_cli_core::outcome::unreadable;
 use ringwood_service::tls::{algorithms_with_p521, defect};
-use ringwood_trust::{Purpose, Roots};
+use ringwood_trust::{Purpose, Roots, keys_match};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -107,7 +107,7 @@ fn tls_config(files: &TlsFiles) -> Result<ClientConfig> {
         .context("the client's key must be ECDSA P-256 or P-384, Ed25519 or RSA")?;
     let pair = CertifiedKey::new(certificates(chain), key);
     // The source decides on the rest. Redis and etcd accept X.509 version 1, which rustls cannot parse.
-    if pair.cert.is_empty() || matches!(pair.keys_match(), Err(rustls::Error::InconsistentKeys(_)))
+    if pair.cert.is_empty() || matches!(keys_match(&pair), Err(rustls::Error::InconsistentKeys(_)))
     {
         bail!("the client's certificate is invalid, or belongs to another key");
     }

@@ -70,7 +70,10 @@ fn parse(cert: &[u8], key: &[u8]) -> Result<CertifiedKey> {
         chain.ok_or_else(|| invalid("the client certificate is damaged or not in PEM format"))?;
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|_| invalid("the client's key must be in PEM format, without a password"))?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
+    let pair = provider().key_provider.load_private_key(key);
+    let pair = pair.map(|key| CertifiedKey::new(chain, key));
+    let pair = pair.and_then(|pair| ringwood_trust::keys_match(&pair).map(|()| pair));
+    pair.map_err(|error| {
         invalid(match error {
             rustls::Error::InconsistentKeys(_) => {
                 "the client's key does not belong to its certificate"

@@ -201,7 +201,7 @@ impl Identity {
         let key = parse_key(&files.key)?;
         let key = private_key::load(provider().key_provider, key, chain.first().public_key())?;
         let certified = CertifiedKey::new(chain.ders.clone(), Arc::clone(&key));
-        certified.keys_match().map_err(|error| match error {
+        ringwood_trust::keys_match(&certified).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => PemFile::Key.invalid(private_key::MISMATCH),
             _ => PemFile::Cert.invalid(
                 "the certificate cannot be used for TLS; it must have X.509 version 3, no unknown \
