@@ -1,11 +1,13 @@
 //! Creates, lists and revokes issued tokens, and describes the identity of a client.
 //!
 //! A standalone node changes its own records. In a cluster, the metadata Raft group commits the
-//! change. The operation then waits briefly for the other members, and reports those that have not
-//! confirmed it.
+//! change. A creation then waits briefly for the other members, and reports those that have not
+//! confirmed it. A revocation fails unless all of them confirm it (see `revocation`).
 //!
 //! The node generates the secret and returns it once. A repeated request therefore never returns the
 //! secret of an earlier attempt: it fails with `TOKEN_EXISTS` if that attempt succeeded.
+
+mod revocation;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
@@ -21,6 +23,8 @@ use ringwood_service::admin::{ClusterSnapshot, commit, wait_for_peers};
 use ringwood_service::auth::{ANONYMOUS, Principal, Secret};
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result, ServiceError};
+
+use crate::protections::check_anonymous_token;
 
 /// The operations on issued tokens.
 #[derive(Clone, Copy)]
@@ -39,18 +43,21 @@ impl<'a> Tokens<'a> {
     ///
     /// # Errors
     /// `TOKEN_INVALID`, `TOKEN_EXISTS`, `TOKEN_LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`,
-    /// `UPGRADE_REQUIRED` or `CLUSTER_UNDECIDED`.
+    /// `UPGRADE_REQUIRED` or `CLUSTER_UNDECIDED`. `FORBIDDEN` if only other members check tokens.
     pub async fn create(
         self,
         context: &RequestContext<'_>,
         body: &TokenBody,
     ) -> Result<NewTokenReply> {
+        if !self.enforced {
+            check_anonymous_token(self.backend).await?;
+        }
         let secret = Secret::generate()?;
         let token = self.define(body, &secret)?;
         self.backend.node.require(token.feature())?;
         self.check_room(&token.name)?;
         let details = describe(&token, token.created_at);
-        let changed = self.change(context, Change::Create(token)).await;
+        let changed = self.store(context, token).await;
         let (unconfirmed_nodes, secret) = match body.certificate {
             Some(_) => (changed?, String::new()),
             None => (changed.map_err(explain_unknown_outcome)?, secret.reveal()),
@@ -70,17 +77,17 @@ impl<'a> Tokens<'a> {
     /// `UNAVAILABLE` if this node has no current cluster metadata.
     pub fn list(self) -> Result<TokenList> {
         let (node, enforced) = (&self.backend.node, self.enforced);
-        let now = node.now();
+        let now = node.token_time();
         let tokens = node
             .tokens()
             .with(|all| all.iter().map(|one| describe(one, now)).collect())?;
         Ok(TokenList { tokens, enforced })
     }
 
-    /// Revokes a token.
+    /// Revokes a token. After a success, no member accepts it.
     ///
     /// # Errors
-    /// `TOKEN_NOT_FOUND` or `CLUSTER_UNDECIDED`.
+    /// `TOKEN_NOT_FOUND`, `REVOCATION_UNCONFIRMED` or `CLUSTER_UNDECIDED`.
     pub async fn revoke(
         self,
         context: &RequestContext<'_>,
@@ -90,12 +97,19 @@ impl<'a> Tokens<'a> {
         if !is_name(name) || name.contains(SECRET_PREFIX) {
             return Err(NodeError::from(TokenRefusal::Unknown).into());
         }
-        let unconfirmed_nodes = self.change(context, Change::Revoke(name.into())).await?;
+        let context = restarted(context);
+        if self.backend.member().is_some() {
+            revocation::revoke(self.backend, &context, name).await?;
+        } else {
+            let (node, owned) = (self.backend.node.clone(), name.to_owned());
+            let work = move || node.tokens().revoke(&owned);
+            self.backend.run_blocking(&context.deadline, work).await?;
+        }
         tracing::info!(name, "token revoked");
         Ok(RevokeTokenReply {
             name: name.to_owned(),
             status: "revoked".to_owned(),
-            unconfirmed_nodes,
+            unconfirmed_nodes: Vec::new(),
         })
     }
 
@@ -154,10 +168,10 @@ impl<'a> Tokens<'a> {
         }
         // A new token can replace one that has expired by its creation time, so a fast clock must not
         // set that time.
-        let now = self.backend.node.now();
+        let now = self.backend.node.token_time();
         let created_at = self.backend.node.expiry_time().min(now);
         let issuer = body.issuer.as_deref().map(str::parse::<IssuerHash>);
-        let token = Token {
+        let mut token = Token {
             name: body.name.clone(),
             hash: secret.hash(),
             certificate: body.certificate.clone(),
@@ -173,7 +187,24 @@ impl<'a> Tokens<'a> {
             expires_at: (body.expires_in).map(|seconds| now.saturating_add(seconds * 1000)),
         };
         token.check().map_err(NodeError::from)?;
+        if let (Some(name), None) = (&token.certificate, token.issuer) {
+            token.issuer = Some(self.default_issuer(name)?);
+        }
         Ok(token)
+    }
+
+    /// Returns the only CA that can vouch for a certificate with `name` on this node.
+    fn default_issuer(self, name: &str) -> Result<IssuerHash> {
+        let tls = self.backend.client_tls.get();
+        let cause = match tls.map(|tls| tls.authorities(name)).unwrap_or_default()[..] {
+            [only] => return Ok(only),
+            [] => "this node's --tls-client-ca has no CA that",
+            _ => "this node's --tls-client-ca has several CAs that",
+        };
+        Err(invalid(format!(
+            "{cause} could issue the certificate, so the token needs an issuer; pass the CA with \
+             --issuer, or its fingerprint from `ringwood cert show`"
+        )))
     }
 
     fn scope(self, body: &TokenBody) -> Result<Option<TokenScope>> {
@@ -210,25 +241,16 @@ impl<'a> Tokens<'a> {
         Err(ServiceError::new(Code::TokenLimitReached, detail))
     }
 
-    /// Makes a change durable, and returns the names of the members that have not confirmed it.
-    async fn change(self, context: &RequestContext<'_>, change: Change) -> Result<Vec<String>> {
-        let context = RequestContext {
-            deadline: context.deadline.restarted(),
-            ..*context
-        };
+    /// Makes a token durable, and returns the names of the members that have not confirmed it.
+    async fn store(self, context: &RequestContext<'_>, token: Token) -> Result<Vec<String>> {
+        let context = restarted(context);
         if self.backend.member().is_none() {
             let node = self.backend.node.clone();
-            let work = move || match change {
-                Change::Create(token) => node.tokens().create(token),
-                Change::Revoke(name) => node.tokens().revoke(&name),
-            };
+            let work = move || node.tokens().create(token);
             self.backend.run_blocking(&context.deadline, work).await?;
             return Ok(Vec::new());
         }
-        let command = match change {
-            Change::Create(token) => Command::CreateToken { token },
-            Change::Revoke(name) => Command::RevokeToken { name },
-        };
+        let command = Command::CreateToken { token };
         // Nothing may fail after the commit, because an error would discard the secret.
         let topology = ClusterSnapshot::take(self.backend).await?.topology;
         let applied = commit(self.backend, &context, command).await?;
@@ -248,9 +270,12 @@ impl<'a> Tokens<'a> {
     }
 }
 
-enum Change {
-    Create(Token),
-    Revoke(String),
+/// Gives a change the whole timeout of its request.
+fn restarted<'a>(context: &RequestContext<'a>) -> RequestContext<'a> {
+    RequestContext {
+        deadline: context.deadline.restarted(),
+        ..*context
+    }
 }
 
 /// Describes a token at the time `now`.

@@ -10,6 +10,7 @@ mod eviction;
 mod healing;
 pub(crate) mod history;
 mod key_indexes;
+mod original_cas;
 pub(crate) mod reclaim;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +40,7 @@ pub(crate) async fn run(backend: &Backend) {
         () = when_woken(healing::run(backend)) => {}
         () = when_woken(key_indexes::run(backend)) => {}
         () = when_woken(crate::trash::cleanup::run(backend)) => {}
+        () = when_woken(original_cas::run(backend)) => {}
         () = when_woken(share_quotas) => {}
         () = when_woken(eviction::run(backend)) => {}
         () = when_woken(plan_growth(backend)) => {}

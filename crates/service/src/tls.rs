@@ -5,7 +5,7 @@
 //! - `port` has what they share: it tells TLS from plain text by the first byte of a connection,
 //!   and counts the results. Either kind of connection becomes a [`Stream`].
 //! - `client_auth` verifies the certificates of clients (decision 199). `ringwood-trust` has the rules for
-//!   chains, and `ecdsa_p521` a curve that some clients use.
+//!   chains, and `ecdsa_p521` a curve that some clients use. `original_cas` limits the tokens without an issuer.
 //! - `certificate` and `private_key` parse and check PEM files, and [`Authority`] creates them.
 //!
 //! This module reads no files. The caller passes their text, and passes it again when it changes.
@@ -14,8 +14,8 @@
 //! - `tls-1`: in [`Mode::Required`], no request or peer message travels in plain text.
 //! - `tls-2`: the other side of a TLS connection between nodes has a certificate that a trusted CA
 //!   has issued, and that lists exactly the [`NodeName`].
-//! - `tls-3`: a replacement takes effect whole or not at all. It closes only the connections of clients
-//!   whose CA it removes.
+//! - `tls-3`: a replacement takes effect whole or not at all. It closes connections only if it removes a
+//!   CA: those of that CA's clients, or all those between nodes.
 //! - `tls-4`: a connection with a client certificate is served only while the certificate is valid and
 //!   its CA is trusted, apart from a second in which its requests finish.
 
@@ -28,6 +28,7 @@ mod der;
 mod ecdsa_p521;
 mod error;
 mod metrics;
+mod original_cas;
 mod peers;
 mod port;
 mod private_key;
@@ -43,6 +44,7 @@ pub use ecdsa_p521::algorithms_with_p521;
 pub use error::{HandshakeError, InvalidPem, PemFile};
 pub use error::{date, defect};
 pub use metrics::{render as render_metrics, render_ambiguous_tokens};
+pub use original_cas::OriginalCas;
 pub use peers::{NodeName, PeerTls};
 pub use port::{Accepted, Mode, Reloadable};
 pub use stream::Stream;

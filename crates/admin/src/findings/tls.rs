@@ -67,8 +67,8 @@ fn ambiguous_tokens(now: &Facts<'_>) -> Option<Finding> {
     };
     Some(Finding {
         message: format!(
-            "{tokens} no issuer, and --tls-client-ca has several CAs. A certificate with the same \
-             name from any of them gets the same rights."
+            "{tokens} no issuer, and --tls-client-ca had several CAs at the upgrade. A certificate \
+             with the same name from any of them gets the same rights."
         ),
         action: "Find the certificates without an issuer in `ringwood token list`. Create a token \
             with --issuer CA_FILE for each, and then revoke the old one."

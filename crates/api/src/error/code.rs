@@ -254,6 +254,8 @@ codes! {
         "Later writes of the same key overtook every attempt of a sloppy write, or other transactions kept the keys locked until the deadline.";
     ClusterUndecided 503 "CLUSTER_UNDECIDED" true "Metadata quorum unavailable"
         "The metadata Raft group did not commit the change in time, and may still commit it.";
+    RevocationUnconfirmed 503 "REVOCATION_UNCONFIRMED" true "Revocation not confirmed"
+        "The members that the message names may still accept a revoked token; repeat the revocation until it succeeds.";
     Overloaded 503 "OVERLOADED" true "The server is overloaded"
         "The server reached a limit on connections, requests in flight, watches, disk reads or memory.";
     RegionLagging 503 "REGION_LAGGING" true "Another region is too far behind"

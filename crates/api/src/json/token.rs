@@ -57,7 +57,7 @@ pub struct TokenBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// Limits `certificate` to one CA: `sha256:` and the hexadecimal SHA-256 hash of the CA's public key.
-    /// Without it, every CA that the node trusts for clients can issue the name.
+    /// The default is the CA that the node trusts for clients, which must then be the only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
 }
@@ -82,7 +82,8 @@ pub struct TokenRow {
     /// The name of the client certificates that the token is for. Absent if it has a secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
-    /// The fingerprint of the CA to which those certificates are limited, if they are.
+    /// The fingerprint of the CA to which those certificates are limited. A token of a release before 0.20.0
+    /// may have none, and is then limited to the CAs that the nodes trusted at the upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
 }
@@ -129,8 +130,7 @@ pub struct RevokeTokenReply {
     pub name: String,
     /// Always `revoked`.
     pub status: String,
-    /// The members that have not confirmed the revocation. One that is running but cut off from the
-    /// cluster accepts the token until it has caught up.
+    /// Always empty. A revocation that a member has not confirmed fails with `REVOCATION_UNCONFIRMED`.
     pub unconfirmed_nodes: Vec<String>,
 }
 

@@ -7,8 +7,9 @@ use std::str::FromStr;
 use anyhow::{Result, anyhow};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use ringwood_api::error::{Code, Outcome as WriteOutcome};
 use ringwood_api::json::{self, IdentityKind, NewTokenReply, SECRET_PREFIX, TokenBody, TokenRow};
-use ringwood_cli_core::client::{Client, Reply};
+use ringwood_cli_core::client::{Client, ClientError, Reply};
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -35,7 +36,9 @@ pub(crate) enum Token {
     List,
     /// Revoke a token.
     ///
-    /// Every reachable node refuses the token within two seconds, also on open connections.
+    /// Succeeds once every node refuses the token, also on open connections. Otherwise it names the nodes
+    /// that have not confirmed this, and exits with 5. It is safe to repeat until it succeeds.
+    /// Exits with 6 if the token's certificate keeps a role through a token without an issuer.
     Revoke {
         /// Name of the token.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -65,7 +68,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     certificate: Option<String>,
     /// Limit --certificate to one CA: a file with its certificate, or its fingerprint from
-    /// `ringwood cert show`. By default, every CA in --tls-client-ca can issue the name.
+    /// `ringwood cert show`. The default is the CA in --tls-client-ca, if that file has only one.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     issuer: Option<String>,
 }
@@ -118,7 +121,7 @@ impl Token {
         match self {
             Self::Create(create) => create.run(&client, namespace, format)?,
             Self::List => list(&client, namespace, format)?,
-            Self::Revoke { name } => revoke(&client, &name, format)?,
+            Self::Revoke { name } => return revoke(&client, &name, format),
         }
         Ok(Outcome::Done)
     }
@@ -251,8 +254,8 @@ fn confirm_creation(created: &NewTokenReply, format: Format) {
         |name| match &token.issuer {
             Some(issuer) => format!("It applies to certificates named {name:?} from the CA {issuer}"),
             None => format!(
-                "It applies to certificates named {name:?} from every CA in --tls-client-ca; --issuer \
-                 limits a token to one"
+                "It applies to certificates named {name:?} from every CA in --tls-client-ca, because \
+                 the server runs a release before 0.20.0; --issuer limits a token to one"
             ),
         },
     );
@@ -310,27 +313,66 @@ fn list(client: &Client, namespace: Option<&str>, format: Format) -> Result<()> 
     Ok(())
 }
 
-fn revoke(client: &Client, name: &str, format: Format) -> Result<()> {
+fn revoke(client: &Client, name: &str, format: Format) -> Result<Outcome> {
     // Keep a secret out of the request path, which proxies log.
     if name.contains(SECRET_PREFIX) {
         let error = UsageError::new("this is the secret of a token, but `revoke` takes its name");
         let help = "`ringwood whoami --token-file FILE` shows the name of the token in FILE";
         return Err(error.with_help(help).into());
     }
-    let revoked = client.admin().revoke_token(name).with_json().wait()?;
+    // A revocation is urgent, so it does not depend on the list.
+    let tokens = client.admin().tokens().wait().unwrap_or_default().tokens;
+    let revoked = client.admin().revoke_token(name).with_json().wait();
+    let is_revoked =
+        (revoked.as_ref().err()).is_none_or(|error| error.outcome() == WriteOutcome::Applied);
+    let outcome = match is_revoked {
+        true => report_related(&tokens, name, format),
+        false => Outcome::Done,
+    };
+    let revoked = revoked?;
+    // A server before 0.20.0 reports the nodes in a successful response.
+    if !revoked.unconfirmed_nodes.is_empty() {
+        let detail = format!(
+            "the token is revoked, but these nodes have not confirmed that: {}. A node that is running \
+             but cut off from the cluster still accepts it, so stop it if clients can reach it",
+            revoked.unconfirmed_nodes.join(", ")
+        );
+        let error = ClientError::new(Code::RevocationUnconfirmed, &detail);
+        return Err(error.with_outcome(WriteOutcome::Applied).into());
+    }
     match format {
         Format::Json => output::json(&mut io::stdout(), &revoked)?,
         Format::Table => output::note(format, format_args!("revoked token {name}")),
     }
-    if !revoked.unconfirmed_nodes.is_empty() {
+    Ok(outcome)
+}
+
+/// Names the other tokens for the certificate name of the revoked token. One with an issuer is usually
+/// for the certificates of another CA. One without takes over, so the revocation is then partial.
+fn report_related(tokens: &[TokenRow], name: &str, format: Format) -> Outcome {
+    let revoked = tokens.iter().find(|token| token.name == name);
+    let Some(certificate) = revoked.and_then(|token| token.certificate.as_ref()) else {
+        return Outcome::Done;
+    };
+    let others = tokens
+        .iter()
+        .filter(|token| token.name != name && !token.expired);
+    let mut outcome = Outcome::Done;
+    for other in others.filter(|token| token.certificate.as_ref() == Some(certificate)) {
+        let source = other.issuer.as_ref().map_or_else(
+            || {
+                outcome = Outcome::Partial;
+                ", which has no issuer".to_owned()
+            },
+            |issuer| format!(", if the CA {issuer} is in their chain"),
+        );
         let warning = format!(
-            "these nodes have not confirmed the revocation: {}. A node that is running but cut off \
-             from the cluster accepts the token until it catches up; stop it if clients can reach it",
-            revoked.unconfirmed_nodes.join(", ")
+            "certificates named {certificate:?} keep the role {} through the token {}{source}",
+            other.role, other.name
         );
         output::warn(format, &warning);
     }
-    Ok(())
+    outcome
 }
 
 fn row(token: &TokenRow) -> [String; 7] {
@@ -346,7 +388,7 @@ fn row(token: &TokenRow) -> [String; 7] {
         expires,
         token.certificate.clone().unwrap_or_default(),
         match (&token.certificate, &token.issuer) {
-            (Some(_), None) => "any".to_owned(),
+            (Some(_), None) => "none".to_owned(),
             (_, issuer) => issuer.clone().unwrap_or_default(),
         },
     ]

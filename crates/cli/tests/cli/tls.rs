@@ -2,6 +2,7 @@
 
 mod chains;
 mod other_tools;
+mod plain_text;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -108,8 +109,16 @@ fn client_certificate_gets_a_role_and_its_ca_is_reloaded() {
     });
     assert_eq!(whoami("old").code, 0);
     fs::copy(root.join("new/ca.crt"), root.join("old/n/ca.crt")).unwrap();
-    wait_for(|| (whoami("new").code == 0).then_some(()));
-    assert_fails(&whoami("old"), 2, "was not issued by");
-    assert_eq!(call("token revoke t").code, 0);
+    wait_for(|| {
+        whoami("old")
+            .err
+            .contains("was not issued by")
+            .then_some(())
+    });
+    // The token is bound to the CA that the node trusted at its creation.
+    assert_fails(&whoami("new"), 2, "has no role");
+    call("token create next --role reader --certificate app").assert_ok();
+    whoami("new").assert_ok();
+    assert_eq!(call("token revoke next").code, 0);
     assert_fails(&whoami("new"), 2, "has no role");
 }

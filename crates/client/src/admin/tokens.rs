@@ -63,7 +63,8 @@ impl TokenSpec {
     }
 
     /// Limits [`certificate`](Self::certificate) to one CA, by the fingerprint that `ringwood cert show`
-    /// prints. Needs servers of release 0.19.0 or later.
+    /// prints. The default is the CA that the server trusts, which must then be the only one.
+    /// Needs servers of release 0.19.0 or later.
     pub fn issuer(self, fingerprint: &str) -> Self {
         self.with("issuer", fingerprint)
     }
@@ -136,8 +137,7 @@ impl fmt::Debug for NewToken {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Revocation {
-    /// The members that have not confirmed it. One that is running but cut off from the cluster
-    /// accepts the token until it has caught up.
+    /// Always empty. A revocation that a member has not confirmed fails with `REVOCATION_UNCONFIRMED`.
     pub unconfirmed_nodes: Vec<String>,
 }
 

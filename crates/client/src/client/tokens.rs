@@ -1,10 +1,11 @@
 //! The methods of [`Client`] that manage tokens. They need servers of release 0.8.0 or later.
 
+use ringwood_api::error::{Code, Outcome};
 use serde::Deserialize;
 
 use super::Client;
 use crate::admin::{Identity, NewToken, Revocation, TokenInfo, TokenSpec};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::executor::token_path;
 use crate::request::Method;
 
@@ -44,12 +45,25 @@ impl Client {
         Ok(self.get::<List>("/v1/tokens").await?.tokens)
     }
 
-    /// Revokes the token with this name.
+    /// Revokes the token with this name. After a success, no member of the cluster accepts it.
     ///
     /// # Errors
-    /// `TOKEN_NOT_FOUND`, or the errors of any write.
+    /// `TOKEN_NOT_FOUND`, or the errors of any write. `REVOCATION_UNCONFIRMED` names the members that may
+    /// still accept the token. Repeat the call until it succeeds.
     pub async fn revoke_token(&self, name: &str) -> Result<Revocation> {
-        (self.request(Method::Delete, &token_path(name)).await?).json()
+        let response = self.request(Method::Delete, &token_path(name)).await?;
+        let revocation: Revocation = response.json()?;
+        // A server before 0.20.0 reports the members in a successful response.
+        if !revocation.unconfirmed_nodes.is_empty() {
+            let detail = format!(
+                "the token is revoked, but these nodes have not confirmed that, and accept it while \
+                 they are cut off from the cluster: {}",
+                revocation.unconfirmed_nodes.join(", ")
+            );
+            let error = Error::new(Code::RevocationUnconfirmed, &detail);
+            return Err(error.with_outcome(Outcome::Applied));
+        }
+        Ok(revocation)
     }
 
     /// Returns the identity and the rights of this client.

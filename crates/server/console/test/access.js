@@ -98,7 +98,11 @@ export function access(cluster, pageTest) {
   pageTest("a token for a certificate shows its name and no secret", undefined, async (page) => {
     await signIn(page, cluster.token, "#/tokens");
     await press(page, "New token");
-    await submit(page, "Create", { Name: "billing", "Client certificate": "<b>billing</b>" });
+    await submit(page, "Create", {
+      Name: "billing",
+      "Client certificate": "<b>billing</b>",
+      Issuer: `sha256:${"ab".repeat(32)}`,
+    });
     await sees(page, "Created billing");
     await row(page, "<b>billing</b>").waitFor();
     assert.equal(await page.getByRole("dialog").count(), 0);

@@ -82,7 +82,7 @@ impl IssuedTokens {
 
     /// Renders the expiry times of the tokens in use.
     pub(super) fn render_metrics(&self, page: &mut Page) {
-        let render = |all: &Tokens| self.uses.render(all, self.node.now(), page);
+        let render = |all: &Tokens| self.uses.render(all, self.node.token_time(), page);
         // A node that cannot check tokens has none in use.
         let _ = self.node.tokens().with(render);
     }
@@ -112,7 +112,16 @@ impl IssuedTokens {
         let names = client.names();
         let found =
             (self.node.tokens()).with(|all| all.for_certificate(&names, &client.issuers).cloned());
-        let token = found.map_err(unavailable)?.ok_or_else(|| {
+        let mut found = found.map_err(unavailable)?;
+        // INVARIANT tokens-6
+        if found.as_ref().is_some_and(|token| token.issuer.is_none()) {
+            let is_admitted = client.has_original_ca().ok_or_else(|| {
+                let detail = "this node has not read the CAs of the token yet; retry shortly";
+                ServiceError::new(Code::Unavailable, detail)
+            })?;
+            found = found.filter(|_| is_admitted);
+        }
+        let token = found.ok_or_else(|| {
             let names = Vec::from_iter(names.iter().map(|name| format!("{name:?}"))).join(" or ");
             let detail = format!(
                 "the client certificate {names} has no role for its CA, or its role has been revoked; an \
@@ -158,7 +167,7 @@ impl IssuedTokens {
         if token.expires_at.is_none() {
             return Ok(());
         }
-        let now = self.node.now();
+        let now = self.node.token_time();
         self.uses.record(token, now);
         match token.is_expired(now) {
             true => Err(ServiceError::new(
@@ -182,7 +191,7 @@ impl IssuedTokens {
             match token.expires_at {
                 None => drop(changed.await),
                 Some(at) => {
-                    let left = Duration::from_millis(at.saturating_sub(self.node.now()));
+                    let left = Duration::from_millis(at.saturating_sub(self.node.token_time()));
                     drop(timeout(left.min(EXPIRY_POLL_INTERVAL), changed).await);
                 }
             }

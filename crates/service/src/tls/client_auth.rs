@@ -23,6 +23,7 @@ use x509_parser::public_key::PublicKey;
 use super::certificate::{Bundle, CertificateInfo, hash_key};
 use super::ecdsa_p521::algorithms_with_p521;
 use super::error::{InvalidPem, PemFile, date, defect};
+use super::original_cas::OriginalCas;
 
 /// The longest wait before an expiry is checked again. The wall clock can jump, but timers do not.
 const EXPIRY_POLL_SECONDS: u64 = 10;
@@ -46,6 +47,7 @@ pub struct ClientIdentity {
     pub spiffe_id: Option<String>,
     /// The CAs that vouch for it, the nearest first. There is at least one.
     pub issuers: Vec<IssuerHash>,
+    original_cas: OriginalCas,
 }
 
 /// The verified certificate of a connection's client.
@@ -78,12 +80,21 @@ impl ClientCas {
         Arc::new(KeyPossession(self.roots.clone()))
     }
 
-    /// Counts the keys in the file that can vouch for a certificate with `name`.
-    pub(super) fn count_authorities(&self, name: &str) -> usize {
-        let vouching = self.entries.iter().filter(|(info, is_ca)| {
-            *is_ca || [info.client_name.as_deref(), info.spiffe_id.as_deref()].contains(&Some(name))
-        });
-        BTreeSet::from_iter(vouching.map(|(info, _)| &info.fingerprint)).len()
+    /// Returns the keys in the file that can vouch for a certificate with `name`.
+    pub(super) fn authorities(&self, name: &str) -> Vec<IssuerHash> {
+        self.keys(|info, is_ca| {
+            is_ca || [info.client_name.as_deref(), info.spiffe_id.as_deref()].contains(&Some(name))
+        })
+    }
+
+    /// Returns the distinct keys of the wanted certificates. The second argument says whether one is a CA.
+    pub(super) fn keys(
+        &self,
+        is_wanted: impl Fn(&CertificateInfo, bool) -> bool,
+    ) -> Vec<IssuerHash> {
+        let wanted = (self.entries.iter()).filter(|(info, is_ca)| is_wanted(info, *is_ca));
+        let keys = wanted.filter_map(|(info, _)| info.fingerprint.parse().ok());
+        Vec::from_iter(BTreeSet::from_iter(keys))
     }
 }
 
@@ -94,6 +105,13 @@ impl ClientIdentity {
         let further = self.spiffe_id.as_deref().filter(|id| *id != &*self.name);
         [&*self.name].into_iter().chain(further).collect()
     }
+
+    /// Returns whether one of the [`OriginalCas`] vouches for the certificate, or `None` if this node
+    /// does not know them yet.
+    pub(crate) fn has_original_ca(&self) -> Option<bool> {
+        let cas = self.original_cas.get()?;
+        Some(self.issuers.iter().any(|issuer| cas.contains(issuer)))
+    }
 }
 
 impl ClientCertificate {
@@ -101,6 +119,7 @@ impl ClientCertificate {
     pub(super) fn verify(
         chain: &[CertificateDer<'static>],
         mut cas: watch::Receiver<Option<ClientCas>>,
+        original_cas: &OriginalCas,
     ) -> Result<Self, InvalidCertificate> {
         let info = chain.first().and_then(|der| CertificateInfo::of_der(der));
         let names = info.and_then(|info| Some((info.client_name?, info.spiffe_id)));
@@ -113,6 +132,7 @@ impl ClientCertificate {
                 name: name.into(),
                 spiffe_id,
                 issuers,
+                original_cas: original_cas.clone(),
             }),
             chain: chain.to_vec(),
             cas,

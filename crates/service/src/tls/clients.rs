@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
+use ringwood_control::topology::IssuerHash;
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::certificate::{CertificateInfo, Identity, PemFiles, provider};
 use super::client_auth::{ClientCas, ClientCertificate, InvalidCertificate};
 use super::error::{HandshakeError, InvalidPem};
+use super::original_cas::OriginalCas;
 use super::port::{Accepted, Mode, Port, Reloadable};
 use super::stream::Stream;
 use crate::telemetry::LogLimiter;
@@ -53,6 +55,7 @@ struct Inner {
     current: ArcSwap<Current>,
     /// The CAs of `current`, for the open connections.
     cas: watch::Sender<Option<ClientCas>>,
+    original_cas: OriginalCas,
     failure_log: LogLimiter,
 }
 
@@ -75,7 +78,9 @@ impl ClientTls {
     /// valid at present.
     pub fn new(files: &PemFiles, mode: Mode) -> Result<Self, InvalidPem> {
         let current = Current::load(files)?;
+        let keys = current.cas.as_ref().map(|cas| cas.keys(|_, _| true));
         Ok(Self(Arc::new(Inner {
+            original_cas: OriginalCas::new(keys.unwrap_or_default()),
             port: Port::new(mode),
             cas: watch::Sender::new(current.cas.clone()),
             current: ArcSwap::from_pointee(current),
@@ -144,7 +149,9 @@ impl ClientTls {
             _ => None,
         };
         let certificate = chain
-            .map(|chain| ClientCertificate::verify(chain, inner.cas.subscribe()))
+            .map(|chain| {
+                ClientCertificate::verify(chain, inner.cas.subscribe(), &inner.original_cas)
+            })
             .transpose();
         if let Err(why) = &certificate {
             inner.port.failed.fetch_add(1, Relaxed);
@@ -170,10 +177,15 @@ impl ClientTls {
         }
     }
 
-    /// Counts the trusted CAs that can vouch for a client certificate with `name`.
-    pub(super) fn count_authorities(&self, name: &str) -> usize {
+    /// Returns the trusted CAs that can vouch for a client certificate with `name`.
+    #[must_use]
+    pub fn authorities(&self, name: &str) -> Vec<IssuerHash> {
         let current = self.0.current.load();
-        (current.cas.as_ref()).map_or(0, |cas| cas.count_authorities(name))
+        (current.cas.as_ref()).map_or_else(Vec::new, |cas| cas.authorities(name))
+    }
+
+    pub(crate) fn original_cas(&self) -> &OriginalCas {
+        &self.0.original_cas
     }
 
     pub(super) fn port(&self) -> &Port {

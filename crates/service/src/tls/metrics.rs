@@ -47,19 +47,22 @@ pub fn render(clients: Option<&ClientTls>, peers: Option<&PeerTls>, page: &mut P
 /// Appends the number of tokens that a certificate of the wrong CA could use.
 pub fn render_ambiguous_tokens(clients: &ClientTls, node: &Node, page: &mut Page) {
     let now = node.now();
+    let original = clients.original_cas().get().unwrap_or_default();
+    let is_ambiguous = |name: &&str| {
+        let cas = clients.authorities(name).into_iter();
+        cas.filter(|ca| original.contains(ca)).count() > 1
+    };
     let count = node.tokens().with(|tokens| {
         let unbound = tokens
             .iter()
             .filter(|one| one.issuer.is_none() && !one.is_expired(now));
         let names = unbound.filter_map(|one| one.certificate.as_deref());
-        names
-            .filter(|name| clients.count_authorities(name) > 1)
-            .count()
+        names.filter(is_ambiguous).count()
     });
     page.single(
         "ringwood_tls_ambiguous_tokens",
         "gauge",
-        "Tokens for a client certificate that have no issuer, although several CAs in `--tls-client-ca` could issue its name. Only with TLS.",
+        "Tokens for a client certificate that have no issuer, although they admit several CAs of `--tls-client-ca`. Only with TLS.",
         count.unwrap_or(0),
     );
 }

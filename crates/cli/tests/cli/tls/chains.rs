@@ -12,6 +12,9 @@ const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
 const CA: &str = "basicConstraints=CA:TRUE";
 const NO_CA: &str = "basicConstraints=CA:FALSE";
 const TENANT: &str = "basicConstraints=CA:TRUE nameConstraints=critical,permitted;URI:a.example";
+const POLICIES: &str = "basicConstraints=CA:TRUE certificatePolicies=critical,1.2.3 \
+    policyConstraints=critical,requireExplicitPolicy:0 inhibitAnyPolicy=critical,0 \
+    policyMappings=critical,1.2.3:1.2.4";
 const SVID: &str = "spiffe://a.example/app";
 /// With these names, one certificate can serve a client, a node and a server.
 const HOSTS: &str = "subjectAltName=DNS:node.ringwood.internal,IP:127.0.0.1";
@@ -191,6 +194,20 @@ const CHAINS: &[(&[&str], Option<&str>)] = &[
         ],
         Some("name constraints"),
     ),
+    (&[CA, " keyUsage=digitalSignature"], None),
+    (&[CA, " keyUsage=nonRepudiation"], Some("digitalSignature")),
+    (
+        &[" basicConstraints=CA:TRUE keyUsage=keyCertSign"],
+        Some("digitalSignature"),
+    ),
+    (
+        &[POLICIES, POLICIES, " certificatePolicies=critical,1.2.3"],
+        None,
+    ),
+    (
+        &[CA, "basicConstraints=CA:TRUE,pathlen:0", CA, ""],
+        Some("more intermediate CAs"),
+    ),
 ];
 
 #[test]
@@ -216,11 +233,10 @@ fn trust_1_every_verifier_agrees_with_openssl() {
     }
     let roots = Vec::from_iter((0..CHAINS.len()).map(|case| file(case, 0)));
     let server = pki.serve(&Vec::from_iter(roots.iter().map(String::as_str)));
-    (pki.admin(
-        &server,
-        "token create admin --role admin --certificate admin",
-    ))
-    .assert_ok();
+    for root in &roots {
+        let rights = format!("--role admin --certificate admin --issuer {root}.crt");
+        (pki.admin(&server, &format!("token create {root} {rights}"))).assert_ok();
+    }
     let mut wrong = Vec::new();
     for (case, (chain, cause)) in CHAINS.iter().enumerate() {
         let (root, leaf) = (file(case, 0), file(case, chain.len() - 1));
@@ -233,16 +249,103 @@ fn trust_1_every_verifier_agrees_with_openssl() {
             Some(pki.whoami(&server, &leaf, "")).filter(|text| !text.starts_with("HTTP/1.1 200"));
         let [node, served] = pki.other_refusals(&root, &leaf);
         for (role, refusal) in [("client", client), ("node", node), ("server", served)] {
-            let is_right = match (&refusal, cause) {
-                (Some(text), Some(cause)) => text.contains(cause),
-                _ => refusal.is_none() && cause.is_none(),
-            };
-            if !is_right {
+            if !has_cause(refusal.as_deref(), *cause) {
                 wrong.push(format!("{chain:?} as a {role}: {refusal:?}"));
             }
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The extensions of a root and of its intermediates, which all have one name as in a key rollover, and
+/// the cause for which their leaf is refused.
+const HIERARCHIES: &[(&[&str], Option<&str>)] = &[
+    (&[CA, CA], None),
+    (
+        &[
+            "basicConstraints=CA:TRUE,pathlen:1",
+            "basicConstraints=CA:TRUE,pathlen:0",
+            CA,
+        ],
+        None,
+    ),
+    (
+        &["basicConstraints=CA:TRUE,pathlen:0", CA],
+        Some("more intermediate CAs"),
+    ),
+    (&[TENANT, CA, CA], Some("name constraints")),
+    (
+        &[
+            "basicConstraints=CA:TRUE nameConstraints=permitted;DNS:a.example",
+            CA,
+        ],
+        Some("name constraints"),
+    ),
+    (
+        &["basicConstraints=CA:TRUE extendedKeyUsage=codeSigning", CA],
+        Some("excludes this use"),
+    ),
+];
+
+#[test]
+#[ignore = "slow"]
+fn trust_2_verdict_is_the_same_if_the_ca_file_has_the_intermediates() {
+    let pki = Pki::new();
+    let mut wrong = Vec::new();
+    for (cas, cause) in HIERARCHIES {
+        pki.issue("root", None, P256, "root", cas[0]);
+        let mut issuer = "root".to_owned();
+        for (depth, extensions) in cas.iter().enumerate().skip(1) {
+            let own = format!("ca{depth}");
+            pki.issue(&own, Some(&issuer), P256, "intermediate", extensions);
+            issuer = own;
+        }
+        let names = format!("{HOSTS},URI:spiffe://b.example/app");
+        pki.issue("leaf", Some(&issuer), P256, "leaf", &names);
+        let all = pki.read(&format!("{issuer}.crt")) + &pki.read("root.crt");
+        pki.write("all.crt", &all);
+        for file in ["root", "all"] {
+            let oracle = format!(
+                "verify -purpose sslclient -CAfile {file}.crt -untrusted leaf.crt leaf.crt"
+            );
+            let oracle = run(&mut pki.openssl(&oracle));
+            assert_eq!(oracle.code == 0, cause.is_none(), "{cas:?}: {oracle:?}");
+            for refusal in pki.other_refusals(file, "leaf") {
+                if !has_cause(refusal.as_deref(), *cause) {
+                    wrong.push(format!("{cas:?} with {file}.crt: {refusal:?}"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn expired_intermediate_is_trusted_only_while_it_is_in_the_ca_file() {
+    let pki = Pki::new();
+    pki.issue("root", None, P256, "root", CA);
+    pki.issue("ca", Some("root"), P256, "ca", CA);
+    for renewal in [
+        &format!("req -config empty.cnf -new -key ca.key -subj /CN=ca -addext {CA} -out ca.csr"),
+        "x509 -req -in ca.csr -copy_extensions copy -CA root.crt -CAkey root.key -days 0 -out ca.sent",
+    ] {
+        run(&mut pki.openssl(renewal)).assert_ok();
+    }
+    // The certificate is valid until the end of the second in which it was issued.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    pki.issue("leaf", Some("ca"), P256, "leaf", HOSTS);
+    pki.write("all.crt", &(pki.read("ca.sent") + &pki.read("root.crt")));
+    assert_eq!(pki.other_refusals("all", "leaf"), [None, None]);
+    let refusals = pki.other_refusals("root", "leaf");
+    assert!(refusals.iter().all(Option::is_some), "{refusals:?}");
+}
+
+/// Returns whether a refusal names `cause`, or whether there is neither.
+fn has_cause(refusal: Option<&str>, cause: Option<&str>) -> bool {
+    match (refusal, cause) {
+        (Some(text), Some(cause)) => text.contains(cause),
+        _ => refusal.is_none() && cause.is_none(),
+    }
 }
 
 /// kubeadm gives the CAs of all clusters one name, and the certificates of all API servers another.
@@ -268,17 +371,12 @@ fn tokens_4_equal_names_from_two_cas_get_their_own_tokens() {
             &format!("token create {name} --role writer --certificate kube{options}"),
         )
     };
-    let has_finding = || pki.admin(&server, "status").out.contains("has no issuer");
-    create("any", "").assert_ok();
-    pki.assert_token(&server, "b", Some("any"));
-    assert!(has_finding());
+    create("any", "").assert_exit(2, "several CAs");
     create("a", " --issuer a-ca.crt").assert_ok();
     create("again", " --issuer a-ca.crt").assert_stderr("another token is for this certificate");
     create("bundle", " --issuer clients.pem").assert_exit(2, "several certificates");
     create("short", " --issuer sha256:00").assert_exit(2, "64 hexadecimal digits");
     pki.assert_token(&server, "a", Some("a"));
-    pki.admin(&server, "token revoke any").assert_ok();
-    assert!(!has_finding());
     pki.assert_token(&server, "b", None);
 
     let shown = run_in(pki.0.path(), "cert show -o json b-ca.crt").json();
@@ -298,6 +396,8 @@ fn tokens_4_equal_names_from_two_cas_get_their_own_tokens() {
     for (client, token) in [("a", "a"), ("b", "b"), ("c", "c"), ("d", "root")] {
         pki.assert_token(&server, client, Some(token));
     }
+    let revocation = pki.admin(&server, "token revoke c").assert_ok();
+    revocation.assert_stderr("keep the role writer through the token root");
 }
 
 #[test]

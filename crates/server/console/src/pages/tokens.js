@@ -107,7 +107,7 @@ function credential({ certificate, issuer }) {
   if (!certificate) return muted("Secret");
   const from = issuer
     ? h("span", { title: issuer }, muted(` from ${issuer.slice(0, 19)}…`))
-    : muted(" from any CA");
+    : muted(" without an issuer");
   return [muted("Certificate "), keyText(fromText(certificate)), from];
 }
 
@@ -144,7 +144,11 @@ function createToken(onDone) {
         certificate,
         "Its CN. Clients then present the certificate, and the token has no secret.",
       ),
-      field("Issuer", issuer, "The fingerprint of its CA, which ringwood cert show prints."),
+      field(
+        "Issuer",
+        issuer,
+        "The fingerprint of its CA, which ringwood cert show prints. The default is the only CA.",
+      ),
     ],
     action: "Create",
     async submit() {

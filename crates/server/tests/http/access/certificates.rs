@@ -326,6 +326,10 @@ async fn tls_4_connections_close_when_their_certificate_expires_or_loses_its_ca(
             .unwrap()
     };
     trust(&[site.ca.pem(), new.pem()]);
+    let issuer = &CertificateInfo::of_pem(new.pem()).unwrap()[0].fingerprint;
+    let body = json!({"name": "next", "role": "writer", "certificate": "app", "issuer": issuer});
+    let mut root = site.secured.user(ROOT).await;
+    root.ok("POST", "/v1/tokens", body).await;
     let mut staying = site.connect(Some(&issue(&new, "app"))).await;
     let mut removed = site.connect(Some(&issue(&site.ca, "app"))).await;
     let streams = removed.watch().await;
@@ -351,10 +355,6 @@ async fn tokens_4_token_with_an_issuer_applies_in_every_protocol_and_to_open_con
     let other = TestCa::new();
     let both = [site.ca.pem(), other.pem()].concat();
     let files = site.ca.files(&["127.0.0.1"]).with_ca(both);
-    let ambiguous = async |count: u8| {
-        let line = format!("ringwood_tls_ambiguous_tokens {count}");
-        site.secured.until_metric(ROOT, &line).await;
-    };
     let bind = async |name: &str, role: &str, ca: &TestCa| {
         let issuer = CertificateInfo::of_pem(ca.pem())
             .unwrap()
@@ -364,20 +364,18 @@ async fn tokens_4_token_with_an_issuer_applies_in_every_protocol_and_to_open_con
         let mut root = site.secured.user(ROOT).await;
         assert_eq!(root.ok("POST", "/v1/tokens", body).await["issuer"], issuer);
     };
-    ambiguous(0).await;
     site.tls.replace(&files).unwrap();
-    ambiguous(1).await;
     let foreign = issue(&other, "app");
     let mut open = site.connect(Some(&foreign)).await;
-    assert_eq!(open.write("k").await, ["ok"; 5]);
+    // The token `writer` was bound to the only CA at its creation.
+    assert_eq!(open.write("k").await, ["unauthorized"; 5]);
 
     bind("other", "reader", &other).await;
     open.redis = site.connect(Some(&foreign)).await.redis;
     assert_eq!(open.write("k").await, ["forbidden"; 5]);
-    bind("own", "writer", &site.ca).await;
     site.secured.revoke("writer");
+    bind("own", "writer", &site.ca).await;
     site.secured.revoke("other");
-    ambiguous(0).await;
     assert_eq!(open.write("k").await, ["unauthorized"; 5]);
     let mut own = site.connect(Some(&issue(&site.ca, "app"))).await;
     assert_eq!(own.write("k").await, ["ok"; 5]);
