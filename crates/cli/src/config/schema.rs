@@ -73,7 +73,8 @@ pub(crate) struct Raw {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawCluster {
     /// Address for connections from other nodes, such as `127.0.0.1:7410`. With it, the node is a
-    /// cluster member: it joins through `cluster.join` or creates a new cluster.
+    /// cluster member: it joins through `cluster.join`. An empty node without that setting waits for
+    /// another node, unless `ringwood init` has prepared its directory.
     pub(super) peer_listen: OptionalText,
     /// Address (`host:port`) at which other nodes reach this one, if it differs from
     /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`), except with
