@@ -35,6 +35,8 @@ pub(crate) const CATALOG: &str = "catalog";
 pub(crate) const PARTS: &str = "parts";
 pub(crate) const DATA: &str = "data";
 pub(crate) const POINTS: &str = "points";
+/// The folders of a target, which hold all its objects.
+pub const FOLDERS: [&str; 4] = [CATALOG, PARTS, DATA, POINTS];
 /// The last time that fits in the name of a record, in the year 2286.
 const LAST_POINT_TIME: UnixMillis = 9_999_999_999_999;
 

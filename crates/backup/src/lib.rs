@@ -103,6 +103,7 @@ pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT, TASKS_PER_NODE};
 pub use document::FORMAT;
 pub use error::{Error, Result, without_keys};
 pub use id::{BackupId, ClusterTag, InvalidId};
+pub use layout::FOLDERS;
 pub use manifest::tracking::{ReadReport, ScanReason};
 pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
 pub use progress::{Progress, Tally};

@@ -6,6 +6,7 @@
 //! | [`ui`] | Results on stdout, diagnostics on stderr, and terminal layout |
 //! | [`text_input`], [`units`] | Decode the text files that users supply, and values such as `512MiB` |
 //! | [`part_file`] | Replaces a file only when its new contents are complete |
+//! | [`privacy`] | Keeps new files from other users, and keys out of core dumps |
 //! | [`outcome`], [`interrupt`], [`os`] | Exit codes, signal handling and system calls |
 //! | [`memory`] | The global allocator of the binary |
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
@@ -19,6 +20,7 @@ pub mod memory;
 pub mod os;
 pub mod outcome;
 pub mod part_file;
+pub mod privacy;
 pub mod retry;
 pub mod text_input;
 pub mod ui;

@@ -43,6 +43,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::privacy;
 use ringwood_cli_core::ui::output::Format;
 
 pub use self::mirror::Mirror;
@@ -77,6 +78,7 @@ impl Import {
     /// If the server stays unavailable or rejects the whole import. The journal records all
     /// acknowledged writes.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        privacy::limit_new_files_to_user();
         match self {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),
@@ -95,6 +97,7 @@ impl Export {
     /// # Errors
     /// If the server stays unavailable or the output cannot be written.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        privacy::limit_new_files_to_user();
         match self {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),

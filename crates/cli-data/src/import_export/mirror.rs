@@ -38,6 +38,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::privacy;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -99,6 +100,7 @@ impl Mirror {
     /// # Errors
     /// If the destination cannot hold the source, or either side stays unavailable.
     pub fn run(self, from: &Client, to: &Client, format: Format) -> Result<Outcome> {
+        privacy::limit_new_files_to_user();
         let retry = Arc::new(Retry::new(&self.retry));
         let (from, to) = (from.clone(), to.clone());
         Monitor::run(format, retry, move |monitor| {

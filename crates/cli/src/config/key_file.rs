@@ -14,6 +14,7 @@ use std::{fmt, fs};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use ringwood_cli_core::privacy;
 use ringwood_cli_core::text_input::TextReader;
 use ringwood_lsm::EncryptionKey;
 use ringwood_service::encryption::{KeyFile, Keys};
@@ -42,8 +43,9 @@ impl KeyPath {
         &self.0
     }
 
-    /// Returns the text of the file and its keys.
+    /// Returns the text of the file and its keys. From then on, the process writes no core dump.
     pub(crate) fn load(&self) -> Result<(Zeroizing<String>, NumberedKeys), String> {
+        privacy::forbid_core_dumps();
         let load = || {
             let text = read_text(&self.0)?;
             let keys = parse(&text)?;
@@ -168,6 +170,14 @@ mod tests {
             assert_eq!(keys.all().len(), 1, "{content:?}");
             assert_eq!(keys.current().expose()[..], bytes, "{content:?}");
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn process_that_has_read_a_key_is_not_dumpable() {
+        use rustix::process::{DumpableBehavior, dumpable_behavior};
+        read(HEX).unwrap();
+        assert_eq!(dumpable_behavior(), Ok(DumpableBehavior::NotDumpable));
     }
 
     #[test]

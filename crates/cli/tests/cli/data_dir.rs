@@ -2,6 +2,7 @@
 //! background work.
 
 pub(crate) mod full_disk;
+mod permissions;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};

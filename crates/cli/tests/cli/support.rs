@@ -288,6 +288,11 @@ impl Server {
         self.node.respawn().unwrap();
     }
 
+    #[cfg(target_os = "linux")]
+    pub(crate) fn pid(&self) -> u32 {
+        self.node.pid()
+    }
+
     /// Returns the server's stderr since its last start.
     pub(crate) fn log(&self) -> String {
         self.node.log().unwrap()

@@ -1,5 +1,7 @@
 //! Builds the object store client for a target, from the environment and the files of this node.
 
+use std::fs::{DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -74,7 +76,9 @@ fn directory(
         return Err("it is inside the data directory, and would be lost with it".to_owned());
     }
     if create && !real.exists() {
-        fs::create_dir_all(&real).map_err(explain)?;
+        create_private(&real).map_err(explain)?;
+    } else if create {
+        close_folders(&real);
     }
     if !real.is_dir() {
         return Err("it is not a directory".to_owned());
@@ -83,6 +87,30 @@ fn directory(
     Ok(Box::new(
         store.with_fsync(true).with_automatic_cleanup(true),
     ))
+}
+
+/// Creates the directory of a target for this user alone. Below a set-group-ID directory, which is how
+/// several users share files, that group keeps the access that the umask allows.
+fn create_private(path: &Path) -> io::Result<()> {
+    let parent = fs::metadata(path.parent().unwrap_or(path))?;
+    let is_of_group = parent.mode() & 0o2000 != 0;
+    let mode = if is_of_group { 0o770 } else { 0o700 };
+    DirBuilder::new().recursive(true).mode(mode).create(path)
+}
+
+/// Closes the folders that a release before 0.20.0 has left open to all users. The directory of the
+/// target stays as it is, because it may have other uses.
+fn close_folders(target: &Path) {
+    for folder in ringwood_backup::FOLDERS.map(|name| target.join(name)) {
+        if let Ok(found) = fs::symlink_metadata(&folder)
+            && found.is_dir()
+            && found.mode() & 0o007 != 0
+            && let closed = Permissions::from_mode(found.mode() & !0o007)
+            && let Err(error) = fs::set_permissions(&folder, closed)
+        {
+            tracing::warn!(folder = %folder.display(), %error, "cannot close a folder of backups to other users");
+        }
+    }
 }
 
 fn cloud_store(
