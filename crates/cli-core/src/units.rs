@@ -4,6 +4,9 @@
 //! Flags and configuration keys share this grammar. A number may have a fraction (`1.5GiB`), and a
 //! duration may combine units from largest to smallest (`1h30m`). Printed values are exact and
 //! parse back to the same value. `ui::human` has the rounded formats for display.
+//!
+//! A duration that is far too short can delete data. The unit `M`, which many programs read as months,
+//! is therefore refused everywhere, and [`with_unit`] also refuses a bare number.
 
 use std::fmt;
 use std::str::FromStr;
@@ -122,6 +125,32 @@ fn one_unit(text: &str, units: &[Unit], plain: u64) -> Option<u64> {
     times((digits, tens), factor)
 }
 
+/// Parses a duration that must have a unit, unless it is zero. It is for periods that decide when data
+/// is deleted, where a user may mean a bare number as days or as a count.
+///
+/// # Errors
+/// A message for the user if `text` is a bare number, or is not a `T`.
+pub fn with_unit<T: FromStr<Err = String>>(text: &str) -> Result<T, String> {
+    if one_unit(text, &[], 1000).is_some_and(|millis| millis > 0) {
+        let number = text.trim();
+        return Err(format!(
+            "{text:?} needs a unit; write {number}s for seconds, {number}h for hours or {number}d for days"
+        ));
+    }
+    text.parse()
+}
+
+/// Refuses a duration with the unit `M`.
+fn check_unambiguous(text: &str) -> Result<(), String> {
+    let mut units = text.split(|c: char| !c.is_ascii_alphabetic());
+    match units.any(|unit| unit == "M") {
+        true => Err(format!(
+            "{text:?} could mean minutes or months; write `m` for minutes, or use days, as in 30d"
+        )),
+        false => Ok(()),
+    }
+}
+
 /// Parses a duration into milliseconds. A number without a unit is in seconds.
 fn time(text: &str) -> Option<u64> {
     let text = text.trim();
@@ -213,6 +242,7 @@ impl FromStr for Span {
         let invalid = || {
             format!("{text:?} is not a duration; use a form such as 500ms, 10s, 5m, 1h30m or 7d")
         };
+        check_unambiguous(text)?;
         time(text).map(Self).ok_or_else(invalid)
     }
 }
@@ -221,7 +251,8 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = |why| format!("{text:?} {why}; use seconds or a form such as 90s, 1h30m, 7d");
+        let invalid = |why| format!("{text:?} {why}; use a form such as 90s, 1h30m or 7d");
+        check_unambiguous(text)?;
         match time(text) {
             None => Err(invalid("is not a duration")),
             Some(ms) if !ms.is_multiple_of(1000) => {
@@ -459,6 +490,21 @@ mod tests {
         assert_eq!(Span(0).to_string(), "0ms");
         for shown in [0, 1, 90_000, 5_400_000, 7 * DAY] {
             assert_eq!(Span(shown).to_string().parse(), Ok(Span(shown)));
+        }
+    }
+
+    #[test]
+    fn ambiguous_durations_are_refused() {
+        for text in ["6M", "6 M", "1h30M", "1M5s"] {
+            assert!(text.parse::<Span>().unwrap_err().contains("months"));
+            assert!(text.parse::<Seconds>().unwrap_err().contains("months"));
+        }
+        for text in ["3", " 30 ", "0.5", "1_000"] {
+            let error = with_unit::<Span>(text).unwrap_err();
+            assert!(error.contains("needs a unit"), "{text}: {error}");
+        }
+        for (text, millis) in [("0", 0), ("3s", 3000), ("6m", 360_000), ("5MS", 5)] {
+            assert_eq!(with_unit(text), Ok(Span(millis)), "{text}");
         }
     }
 

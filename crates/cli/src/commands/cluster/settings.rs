@@ -11,7 +11,7 @@ use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::ui::{confirm, human};
-use ringwood_cli_core::units::{ByteRate, Bytes, Span};
+use ringwood_cli_core::units::{ByteRate, Bytes, Span, with_unit};
 use ringwood_client::blocking::Wait as _;
 use ringwood_node::UNLIMITED_RATE;
 use serde_json::{Value, json};
@@ -43,10 +43,10 @@ pub(crate) struct Settings {
     down_threshold: Option<Span>,
     /// Time without a response after which a node is permanently failed and its replicas are
     /// rebuilt on other nodes.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = with_unit::<Span>)]
     permanent_failure_threshold: Option<Span>,
     /// How long hinted handoff keeps writes for an unavailable node.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = with_unit::<Span>)]
     hint_ttl: Option<Span>,
     /// Maximum size of the hints that one node stores.
     #[arg(long, value_name = "SIZE")]
@@ -65,7 +65,7 @@ pub(crate) struct Settings {
     auto_rebalance: Option<bool>,
     /// How long a dropped or overwritten namespace stays in the trash. It also applies to the present
     /// entries, and 0s deletes them and turns the trash off.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = with_unit::<Span>)]
     trash_period: Option<Span>,
     /// Skip the confirmation before the number of replicas or the trash period is lowered.
     #[arg(short, long)]

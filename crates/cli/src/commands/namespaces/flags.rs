@@ -2,15 +2,14 @@
 
 use clap::builder::{BoolValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use ringwood_cli_core::units::{Bytes, Rate, Seconds};
+use ringwood_cli_core::units::{Bytes, Rate, Seconds, with_unit};
 use ringwood_node::{FieldChange, FieldKind, Policy, PolicyField};
 use serde_json::{Map, Value, json};
 
 /// The order of the flags, and their help. Any other flag follows, with the description of its field.
 #[rustfmt::skip]
 const HELP: &[(&str, &str)] = &[
-    ("default_ttl", "Time to live of values written without one: seconds, or a duration such as \
-        90s, 1h30m or 7d"),
+    ("default_ttl", "Time to live of values written without one, such as 90s, 1h30m or 7d"),
     ("history", "How long a strong namespace keeps its changes for watches. The default is 5m"),
     ("keep_versions", "How long a strong namespace keeps past versions for --at, `versions` and \
         `revert`, such as 1h. A shorter time, or `none`, deletes versions"),
@@ -133,7 +132,7 @@ fn flag(field: &PolicyField) -> Arg {
         FieldKind::Count => flag
             .value_name("N")
             .value_parser(value_parser!(u32).map(Value::from)),
-        FieldKind::Seconds => amount(flag, "TIME", |text| Ok(text.parse::<Seconds>()?.0)),
+        FieldKind::Seconds => amount(flag, "TIME", |text| Ok(with_unit::<Seconds>(text)?.0)),
         FieldKind::Bytes => amount(flag, "SIZE", |text| Ok(text.parse::<Bytes>()?.0)),
         FieldKind::Rate => amount(flag, "RATE", |text| Ok(text.parse::<Rate>()?.0)),
         FieldKind::Text => flag.value_parser(move |text: &str| {

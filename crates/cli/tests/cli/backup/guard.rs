@@ -310,7 +310,7 @@ fn weaker_policy_is_refused_under_protection_and_reported_without_it() {
     site.run(&node, "namespace set s --protected false");
     site.fails(&node, evict, 2, "its quota would be 10 B");
     let (code, shown) = at_terminal(
-        node.command(&site.words("namespace set s --default-ttl 30")),
+        node.command(&site.words("namespace set s --default-ttl 30s")),
         "n\n",
     );
     assert!(code == 1 && shown.contains("expire new keys"), "{shown}");

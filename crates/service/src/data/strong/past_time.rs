@@ -70,6 +70,11 @@ impl FromStr for PastTime {
 }
 
 fn ago(text: &str) -> Option<u64> {
+    // The library reads `M` as months, but the user may mean minutes.
+    let mut units = text.split(|c: char| !c.is_ascii_alphabetic());
+    if units.any(|unit| unit == "M") {
+        return None;
+    }
     let span = text.strip_suffix(" ago").or(text.strip_prefix('-'));
     let span = humantime::parse_duration(span.unwrap_or(text)).ok()?;
     span.as_millis().try_into().ok()
@@ -130,6 +135,7 @@ mod tests {
                 assert_eq!(text.parse::<PastTime>().ok(), expected, "{text}");
             }
         };
+        check("10M|10M ago|-1h10M", None);
         check(
             "2026-01-01T00:00:00Z|2026-01-01t00:00z|2026-01-01 00:00 UTC|2026-01-01T05:30:00+05:30|\
              2026-01-01T01:00:00 01:00|2025-12-31 19:00:00 -0500|2026-01-01 02:00+02|1767225600000",
