@@ -63,7 +63,7 @@ impl RestoredNamespaces<'_> {
                 self.check_overwrite(&*self.backend.node.namespace(&target.name)?)?;
             }
         }
-        self.plan_settings(&mut restore).await?;
+        self.plan_settings(&mut restore, request.overwrite).await?;
         self.reserve_etcd_revisions(&restore, request, ledger)
             .await?;
         Ok(restore)

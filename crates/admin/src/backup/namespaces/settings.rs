@@ -1,8 +1,11 @@
 //! Compares the cluster settings and the policies of a backup with the current ones, and applies the settings.
 //!
 //! A backup may come from a small test cluster. Without the operator's consent, a restore therefore lowers
-//! no number among the cluster settings, and lets no existing namespace acknowledge writes sooner. TTLs and
-//! quotas describe the restored keys, so they come from the backup, unless the namespace is protected.
+//! no number among the cluster settings, and lets no existing namespace acknowledge writes sooner.
+//!
+//! A restore that only fills an empty namespace keeps the TTL and the limits that an operator has set for it.
+//! An overwrite takes them from the backup, unless the namespace is protected, because it may have to undo
+//! a wrong one.
 
 use ringwood_api::error::Code;
 use ringwood_api::json::SettingsBody;
@@ -22,6 +25,16 @@ use crate::cluster::{ClusterControl, LatestPlan, settings};
 const LISTED_MAX: usize = 100;
 const NEEDS_CONSENT: &str = "needs `--lower-settings`";
 const PROTECTED: &str = "its protection forbids";
+/// The policy fields that an empty namespace keeps if it has set the first of a group. A quota stays together
+/// with its eviction, so that a mix of two policies evicts no keys.
+const KEPT_IF_SET: &[&[&str]] = &[
+    &["default_ttl"],
+    &["bytes_max", "evict", "evict_volatile"],
+    &["value_len_max"],
+    &["requests_per_second"],
+    &["read_consistency"],
+    &["keep_changes_seconds"],
+];
 
 /// A cluster setting or a policy field that has another value in the backup.
 struct Difference {
@@ -34,7 +47,11 @@ struct Difference {
 
 impl RestoredNamespaces<'_> {
     /// Records the settings and policies that `restore` changes, and those that it keeps.
-    pub(super) async fn plan_settings(&self, restore: &mut Restore) -> Result<()> {
+    pub(super) async fn plan_settings(
+        &self,
+        restore: &mut Restore,
+        overwrites: bool,
+    ) -> Result<()> {
         for one in self.differences(restore).await? {
             if one.name == "replicas" && one.saved.as_u64() < one.current.as_u64() {
                 self.check_fewer_replicas(one.obstacle)?;
@@ -43,7 +60,7 @@ impl RestoredNamespaces<'_> {
         }
         for target in &mut restore.targets {
             if let Some(existing) = self.existing(&target.name)? {
-                self.plan_policy(target, &existing, &mut restore.settings)?;
+                self.plan_policy(target, &existing, &mut restore.settings, overwrites)?;
             }
         }
         let RestoredSettings { changed, kept, .. } = &mut *restore.settings;
@@ -138,6 +155,7 @@ impl RestoredNamespaces<'_> {
         target: &mut RestoreTarget,
         existing: &Namespace,
         settings: &mut RestoredSettings,
+        overwrites: bool,
     ) -> Result<()> {
         let mut saved = self.policy(target)?;
         let is_protected = existing.policy().protected;
@@ -163,11 +181,17 @@ impl RestoredNamespaces<'_> {
                 }
             }
         }
+        let weakened = target.kept_policy.clone();
+        if !overwrites && !settings.may_lower {
+            let set = KEPT_IF_SET.iter().filter(|one| !current[one[0]].is_null());
+            for &field in set.copied().flatten() {
+                (target.kept_policy).insert(field.to_owned(), current[field].clone());
+            }
+        }
         let saved = json!(saved);
-        let obstacle = if is_protected {
-            PROTECTED
-        } else {
-            NEEDS_CONSENT
+        let obstacle = |field: &str| match is_protected && weakened.contains_key(field) {
+            true => PROTECTED,
+            false => NEEDS_CONSENT,
         };
         for field in Policy::FIELDS {
             if field.is_option() && current[field.name] != saved[field.name] {
@@ -175,7 +199,10 @@ impl RestoredNamespaces<'_> {
                     name: format!("{} of namespace {}", field.name, target.name),
                     current: current[field.name].clone(),
                     saved: saved[field.name].clone(),
-                    obstacle: target.kept_policy.get(field.name).map(|_| obstacle),
+                    obstacle: target
+                        .kept_policy
+                        .get(field.name)
+                        .map(|_| obstacle(field.name)),
                 };
                 list(settings, &difference);
             }
