@@ -18,8 +18,8 @@ const REVOKES_TOKENS: &str =
 /// Restore a backup or a recovery point into the running cluster.
 ///
 /// The cluster may have any size. By default, all namespaces and the cluster settings are restored.
-/// With -n NAME on the command line, only that namespace is restored; RINGWOOD_NAMESPACE is
-/// ignored. Clients see the restored keys only when all are written. Without --overwrite, the restore
+/// With -n NAME, only that namespace is restored. If RINGWOOD_NAMESPACE is set, the command requires
+/// -n. Clients see the restored keys only when all are written. Without --overwrite, the restore
 /// fails if a namespace has data or gets a write meanwhile. It lists the settings that it changes.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
@@ -61,7 +61,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with_all = ["id", "new_name", "overwrite", "resume"])]
     abandon: bool,
     /// Also apply the cluster settings that are lower in the backup, such as fewer replicas, and the
-    /// policies that acknowledge writes sooner.
+    /// policies that acknowledge writes sooner. Also replace the TTL and the limits of an empty namespace.
     #[arg(long)]
     lower_settings: bool,
     /// Check the request and list its namespaces and settings, but restore nothing.
@@ -88,7 +88,7 @@ impl Restore {
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         if self.new_name.is_some() && self.only.0.is_none() {
             let error = UsageError::new("--as needs the namespace that gets the new name");
-            let help = "add -n NAME to the command; `restore` ignores RINGWOOD_NAMESPACE";
+            let help = "add -n NAME to the command";
             return Err(error.with_help(help).into());
         }
         let mut body = RestoreBody {
@@ -109,7 +109,7 @@ impl Restore {
         };
         let client = job::with_patience(client);
         if self.overwrite && !self.yes && !self.dry_run {
-            choose_point(&client, &mut body, format)?;
+            preview(&client, &mut body, format)?;
             if !self.confirm()? {
                 output::info(format, "nothing was restored");
                 return Ok(Outcome::Error);
@@ -161,10 +161,10 @@ impl Restore {
     }
 }
 
-/// Prints the point that the time in `body` selects, and replaces the time by that point's id. The user
-/// then confirms exactly the point that is restored, however long the answer takes.
-fn choose_point(client: &Client, body: &mut RestoreBody, format: Format) -> Result<()> {
-    if body.to.is_none() {
+/// Prints the point and the settings that the restore would apply, and replaces a time in `body` by that
+/// point's id. The user then confirms exactly the point that is restored, however long the answer takes.
+fn preview(client: &Client, body: &mut RestoreBody, format: Format) -> Result<()> {
+    if body.to.is_none() && !confirm::is_possible() {
         return Ok(());
     }
     let dry_run = RestoreBody {
@@ -172,18 +172,17 @@ fn choose_point(client: &Client, body: &mut RestoreBody, format: Format) -> Resu
         ..body.clone()
     };
     let planned = job::send(client.admin().restore(&dry_run))?;
-    if let Some(line) = job::restored_time(&planned) {
+    let time = job::restored_time(&planned);
+    for line in time.into_iter().chain(job::settings(&planned)) {
         output::info(format, line);
     }
-    body.id.clone_from(&planned.backup);
-    body.to = None;
+    if body.to.take().is_some() {
+        body.id.clone_from(&planned.backup);
+    }
     Ok(())
 }
 
 /// The global option `--namespace`, if it is on the command line.
-///
-/// A namespace from the environment, or from `use` at the prompt, would silently turn the restore
-/// of a whole cluster into the restore of one namespace.
 #[derive(Debug)]
 struct TypedNamespace(Option<String>);
 

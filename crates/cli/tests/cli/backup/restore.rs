@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Site, batch, contents, delete_keys, entries, files, put_keys};
-use crate::support::{at_terminal, run};
+use crate::support::at_terminal;
 
 #[test]
 #[ignore = "slow"]
@@ -119,18 +119,10 @@ fn restore_replaces_data_only_when_told_to() {
         code == 1 && shown.contains("nothing was restored"),
         "{shown}"
     );
-    let with_variable = |command| {
-        let mut command = node.command(&site.words(command));
-        run(command.env("RINGWOOD_NAMESPACE", "pets"))
-    };
-    let renamed = with_variable("restore URL --as copy");
-    assert!(
-        renamed.code == 2 && renamed.err.contains("-n NAME"),
-        "{renamed:?}"
-    );
+    site.fails(&node, "restore URL --as copy", 2, "-n NAME");
     assert_eq!(contents(&node), changed);
 
-    with_variable("restore URL --overwrite --yes").assert_ok();
+    site.run(&node, "restore URL --overwrite --yes");
     assert_eq!(contents(&node), backed_up);
 
     // A global option may also precede the command.
