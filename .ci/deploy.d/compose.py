@@ -90,6 +90,7 @@ def add_optional_features(nodes: list[Container], binary: Path, project: Path) -
         node.spec.volumes["/backups"] = backups
         node.spec.read_only["/run/secrets/key"] = key
         node.spec.environment["RINGWOOD_ENCRYPTION_KEY_FILE"] = "/run/secrets/key"
+        node.spec.environment["RINGWOOD_BACKUP_KEY_FILE"] = "/run/secrets/key"
         node.spec.environment["RINGWOOD_AUDIT_LOG"] = "/var/lib/ringwood/audit.log"
         node.spec.environment["RINGWOOD_RESP_LISTEN"] = f"{node.address}:{REDIS_PORT}"
         node.spec.environment["RINGWOOD_ETCD_LISTEN"] = f"{node.address}:2379"

@@ -2,6 +2,8 @@
 //!
 //! The node that begins a backup encrypts it if it has a backup key. A node that lacks the key must
 //! not cause a plain backup, so all healthy nodes confirm the choice before any data is written.
+//!
+//! A plain backup of an encrypted node needs the consent of an operator (decision 238).
 
 use ringwood_api::error::Code;
 use ringwood_backup::Error;
@@ -46,5 +48,16 @@ pub(super) fn check_schedule(schedule: &Schedule, key: Option<&str>) -> Result<(
     }
     let detail = "the schedule writes encrypted backups, and the node has no backup key; start all \
                   nodes with --backup-key-file, or set the schedule again to allow plain backups";
+    Err(ServiceError::new(Code::BackupKeyMismatch, detail))
+}
+
+/// Checks that the data directory of this node is not encrypted.
+pub(super) fn check_unencrypted(backend: &Backend) -> Result<()> {
+    if backend.node.engine().encryption_status().is_none() {
+        return Ok(());
+    }
+    let detail = "the data directory is encrypted, but there is no backup key, so nothing is backed up; \
+                  start all nodes with --backup-key-file, or pass --allow-plain to `backup create` or \
+                  `backup schedule`";
     Err(ServiceError::new(Code::BackupKeyMismatch, detail))
 }

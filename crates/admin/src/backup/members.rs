@@ -14,8 +14,8 @@ use ringwood_service::{Result, ServiceError};
 use ringwood_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::BackupRuntime;
 use super::target::{PROMPT_TIMEOUT, TargetUrl};
+use super::{BackupRuntime, keys};
 
 /// The time for a probe's request and response, on top of the probe's own limit.
 const PROBE_MARGIN: Duration = Duration::from_secs(2);
@@ -114,10 +114,25 @@ impl Members<'_> {
             return Ok(());
         }
         node.require(Feature::EncryptedBackups)?;
+        let key = key.map(str::to_owned);
+        self.check_others(&Request::CheckKey { key }).await
+    }
+
+    /// Checks that no healthy node has an encrypted data directory. During an upgrade, it checks only this node.
+    pub(super) async fn check_unencrypted(self) -> Result<()> {
+        keys::check_unencrypted(&self.0.backend)?;
+        if !self.0.backend.node.supports(Feature::PlainBackupChoice) {
+            return Ok(());
+        }
+        self.check_others(&Request::CheckUnencrypted {}).await
+    }
+
+    /// Sends a question about keys to the other healthy nodes, and fails if one of them objects.
+    async fn check_others(self, request: &Request) -> Result<()> {
         let others = self.healthy().await.into_iter();
         let checks = others
             .filter(|node| *node != self.me())
-            .map(|node| async move { (node, self.ask_about_key(node, key).await) });
+            .map(|node| async move { (node, self.ask_about_key(node, request).await) });
         for (node, report) in join_all(checks).await {
             if let Ok(Report::Failed { cause, .. }) = report {
                 let detail = self.attribute(node, cause);
@@ -129,12 +144,11 @@ impl Members<'_> {
 
     /// Repeats the request while it fails, because the link to a node that has just restarted may
     /// still be waiting to reconnect. Such a node is the most likely one to have other keys.
-    async fn ask_about_key(self, node: NodeId, key: Option<&str>) -> Result<Report, Failure> {
+    async fn ask_about_key(self, node: NodeId, request: &Request) -> Result<Report, Failure> {
         let deadline = Instant::now() + KEY_CHECK_TIMEOUT;
         loop {
-            let key = key.map(str::to_owned);
             let left = deadline.saturating_duration_since(Instant::now());
-            match self.send(node, Request::CheckKey { key }, left).await {
+            match self.send(node, request.clone(), left).await {
                 Err(_) if Instant::now() + KEY_CHECK_PAUSE < deadline => {
                     sleep(KEY_CHECK_PAUSE).await;
                 }

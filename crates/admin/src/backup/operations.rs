@@ -36,6 +36,27 @@ const SECONDS_MAX: u64 = 3653 * 86_400;
 /// The shortest period of recovery points, in milliseconds.
 const POINT_PERIOD_MIN: u64 = 100;
 
+/// The kind of backup that is about to begin.
+#[derive(Clone, Copy)]
+struct NewBackup {
+    /// Whether it shares no object with earlier backups.
+    full: bool,
+    /// Set if it begins a chain of recovery points.
+    base: Option<Base>,
+    /// The operator's choice, as in [`Schedule::allows_plain`].
+    allows_plain: Option<bool>,
+}
+
+impl NewBackup {
+    const fn of(schedule: &Schedule, base: Option<Base>) -> Self {
+        Self {
+            full: false,
+            base,
+            allows_plain: schedule.allows_plain,
+        }
+    }
+}
+
 /// The operations on backups.
 #[derive(Clone, Copy)]
 pub struct Backups<'a> {
@@ -110,7 +131,7 @@ impl<'a> Backups<'a> {
     /// Starts a backup.
     ///
     /// # Errors
-    /// `BACKUP_JOB_RUNNING`, or an error of the URL or the target.
+    /// `BACKUP_JOB_RUNNING`, `BACKUP_KEY_MISMATCH`, or an error of the URL or the target.
     pub async fn create(
         self,
         _context: &RequestContext<'_>,
@@ -125,10 +146,16 @@ impl<'a> Backups<'a> {
                 is_scheduled: false,
                 keep: None,
             };
-            let job = Job::new(url.to_string(), rate, work, plan.started_at);
+            let mut job = Job::new(url.to_string(), rate, work, plan.started_at);
+            job.allows_plain = body.allow_plain;
             start_in(ledger, job.with_key(plan.key.clone()))
         };
-        self.begin_backup(&url, body.full, None, start).await
+        let wanted = NewBackup {
+            full: body.full,
+            base: None,
+            allows_plain: Some(body.allow_plain),
+        };
+        self.begin_backup(&url, wanted, start).await
     }
 
     /// Starts to download and check a backup.
@@ -151,7 +178,7 @@ impl<'a> Backups<'a> {
         self.start(job).await
     }
 
-    /// Starts to remove backups and the objects that only they need.
+    /// Starts to remove backups and the objects that only they need. A dry run lists those backups.
     ///
     /// # Errors
     /// `BACKUP_JOB_RUNNING`, `BACKUP_NOT_FOUND`, `PARAMETER_INVALID`, or an error of the target.
@@ -178,16 +205,35 @@ impl<'a> Backups<'a> {
             return Err(Error::UnknownBackup(unknown.clone()).into());
         }
         Members(self.runtime).probe(&url, ids.last()).await?;
-        if body.with_points {
-            self.runtime.backend.node.enable_recovery_points()?;
-        }
         let work = Work::Prune(Retention {
             with_points: body.with_points,
             ..retention
         });
         let rate = rate(self.runtime, body.rate)?;
-        self.start(Job::new(url.to_string(), rate, work, self.now()))
-            .await
+        let job = Job::new(url.to_string(), rate, work, self.now());
+        if body.dry_run {
+            return self.preview_prune(&url, &job).await;
+        }
+        if body.with_points {
+            self.runtime.backend.node.enable_recovery_points()?;
+        }
+        self.start(job).await
+    }
+
+    /// Describes a prune that does not start. It selects the backups as the leader would now.
+    async fn preview_prune(self, url: &TargetUrl, job: &Job) -> Result<JobReply> {
+        let node = &self.runtime.backend.node;
+        let entries = promptly(catalog::list(&self.open(url)?)).await?;
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        let own = ClusterTag::of(node.identity().ring);
+        let mut retention = ledger.retention(job);
+        (retention.needed).extend(ledger.kept_for_losses(&entries, &own));
+        let removed = retention.preview(&entries, &own, node.majority_time().confirmed)?;
+        Ok(JobReply {
+            state: "planned".to_owned(),
+            backups_to_remove: removed.iter().map(ToString::to_string).collect(),
+            ..report::job(job)
+        })
     }
 
     /// Cancels the running job. A cancelled backup is removed unless its commit has begun.
@@ -213,7 +259,7 @@ impl<'a> Backups<'a> {
     /// Sets the schedule, and starts its first backup unless a job is running.
     ///
     /// # Errors
-    /// `PARAMETER_INVALID`, `UPGRADE_REQUIRED`, or an error of the URL or the target.
+    /// `PARAMETER_INVALID`, `BACKUP_KEY_MISMATCH`, `UPGRADE_REQUIRED`, or an error of the URL or the target.
     pub async fn set_schedule(
         self,
         context: &RequestContext<'_>,
@@ -231,6 +277,7 @@ impl<'a> Backups<'a> {
             let mut schedule = Schedule::new(url.to_string(), every, keep, rate, now);
             let is_idle = ledger.running().is_none();
             schedule.is_encrypted = plan.key.is_some();
+            schedule.allows_plain = Some(body.allow_plain);
             schedule.keep_for = keep_for;
             // A change of the period or of the window must not download all points' data again.
             let previous = ledger
@@ -245,7 +292,12 @@ impl<'a> Backups<'a> {
             ledger.schedule = Some(schedule);
             Ok((!is_idle).then(|| plan.id.clone()))
         };
-        if let Some(unused) = self.begin_backup(&url, false, base, set).await? {
+        let wanted = NewBackup {
+            full: false,
+            base,
+            allows_plain: Some(body.allow_plain),
+        };
+        if let Some(unused) = self.begin_backup(&url, wanted, set).await? {
             self.withdraw(&url, &unused).await;
         }
         self.status(context).await
@@ -285,7 +337,8 @@ impl<'a> Backups<'a> {
             keys::check_schedule(&due, plan.key.as_deref())?;
             start(ledger, &plan.id, plan.key.clone(), plan.started_at)
         };
-        let Err(error) = self.begin_backup(&url, false, None, with_plan).await else {
+        let wanted = NewBackup::of(&due, None);
+        let Err(error) = self.begin_backup(&url, wanted, with_plan).await else {
             return Ok(());
         };
         let fail = |ledger: &mut Ledger| {
@@ -314,7 +367,8 @@ impl<'a> Backups<'a> {
             start_in(ledger, job.with_key(plan.key.clone())).map(drop)
         };
         let url = TargetUrl::parse(&due.url)?;
-        Box::pin(self.begin_backup(&url, false, Some(why), start)).await
+        let wanted = NewBackup::of(due, Some(why));
+        Box::pin(self.begin_backup(&url, wanted, start)).await
     }
 
     /// Returns the newest recovery point in a target, with the idle time that no object records yet.
@@ -345,16 +399,21 @@ impl<'a> Backups<'a> {
     async fn begin_backup<T: Send>(
         self,
         url: &TargetUrl,
-        full: bool,
-        base: Option<Base>,
+        wanted: NewBackup,
         start: impl Fn(&mut Ledger, &Plan) -> Result<T> + Sync,
     ) -> Result<T> {
         let node = &self.runtime.backend.node;
         let keys = keys::read(&self.runtime.backend)?;
         let key = keys.first().map(|key| key.id().to_string());
         Members(self.runtime).check_key(key.as_deref()).await?;
-        if key.is_none() && node.engine().encryption_status().is_some() {
-            tracing::warn!(%url, "the data directory is encrypted, but the backup is not; set backup_key_file");
+        match (&key, wanted.allows_plain) {
+            (None, Some(false)) => Members(self.runtime).check_unencrypted().await?,
+            (None, None) if node.engine().encryption_status().is_some() => tracing::warn!(
+                %url,
+                "the data directory is encrypted, but the backup is not; set backup_key_file, or set \
+                 the schedule again with --allow-plain"
+            ),
+            _ => {}
         }
         let target = Target::create(url, &[node.data_dir()])?.with_keys(keys);
         let (id, ring, now) = (new_backup_id(self.now()), node.identity().ring, self.now());
@@ -367,6 +426,7 @@ impl<'a> Backups<'a> {
             live.point.point_time().is_some()
                 && last.is_none_or(|last| last.started_at <= live.until)
         });
+        let NewBackup { full, base, .. } = wanted;
         let is_own = |origin: &Origin| base != Some(Base::NewSeries) && ledger.has_taken(origin);
         let how = catalog::Begin {
             full,

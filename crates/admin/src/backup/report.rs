@@ -107,6 +107,7 @@ pub(super) fn status(ledger: &Ledger, points: Option<PointState>, now: UnixMilli
             keep: schedule.keep,
             keep_for: schedule.keep_for.map(|age| age / 1000),
             rate: schedule.rate,
+            allow_plain: schedule.allows_plain == Some(true),
             next_at: newest_at.map_or(schedule.next_at(), |at| at.saturating_add(schedule.every)),
         }),
         last_backup: ledger.last_backup().map(|last| LastBackup {
@@ -180,6 +181,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         url: job.url.clone(),
         backup: job.work.backup().map(ToString::to_string),
         key_id: job.key.clone(),
+        allow_plain: job.allows_plain,
         restores_from: job.restores_from,
         restores_to: job.restores_to,
         scan_reason: job.scan_reason.clone(),
@@ -204,6 +206,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         uploaded_bytes: progress.tally.uploaded_bytes,
         bytes_per_second: progress.bytes_per_second,
         seconds_left: progress.seconds_left().filter(|_| is_running),
+        backups_to_remove: Vec::new(),
         backups_removed: job.pruned.as_ref().map(|pruned| pruned.backups),
         objects_deleted: job.pruned.as_ref().map(|pruned| pruned.objects),
         problem: progress.problem.clone().filter(|_| is_running),

@@ -123,6 +123,9 @@ impl Worker {
             Request::CheckSpace { bytes } => {
                 report(self.check_space(bytes).await.map(|()| Tally::default()))
             }
+            Request::CheckUnencrypted {} => {
+                report(keys::check_unencrypted(&self.backend).map(|()| Tally::default()))
+            }
             Request::CheckKey { key } => {
                 report(keys::check(&self.backend, key.as_deref()).map(|()| Tally::default()))
             }

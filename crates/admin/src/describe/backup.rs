@@ -14,11 +14,6 @@ pub(crate) const CLIENT_WROTE: &str = "a client has written to namespace";
 /// The words before the reason why a backup or a point did not read only the changes.
 pub const SCANNED: &str = "had to scan";
 
-/// Returns whether the job is a backup without encryption.
-pub fn wrote_plain_backup(job: &JobReply) -> bool {
-    job.kind == "backup" && job.key_id.is_none()
-}
-
 /// Returns whether the job has not ended yet.
 pub fn is_running(job: &JobReply) -> bool {
     job.state == "running"

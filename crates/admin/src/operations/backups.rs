@@ -56,7 +56,10 @@ impl<'a> Guarded<'a, Backups<'a>> {
         body: &'a PruneBody,
     ) -> Pending<'a, JobReply> {
         Box::pin(async move {
-            let (backups, pass) = self.enter(context, Operation::BackupPrune, at(&body.url))?;
+            let (backups, mut pass) = self.enter(context, Operation::BackupPrune, at(&body.url))?;
+            if body.dry_run {
+                pass.note("dry_run", "true");
+            }
             let ids = (!body.ids.is_empty()).then(|| body.ids.join(" "));
             finish_job(pass, ids.as_deref(), backups.prune(context, body).await)
         })

@@ -14,6 +14,10 @@ pub struct BackupBody {
     /// Upload all data, and share no object with earlier backups.
     #[serde(default)]
     pub full: bool,
+    /// Write the backup without encryption if the nodes have no backup key, even if their data
+    /// directories are encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plain: bool,
     /// The bytes of keys and values that each node may read per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,
@@ -52,6 +56,9 @@ pub struct PruneBody {
     /// Let `ids` name the base of recovery points, which removes those points too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_points: bool,
+    /// Only return the job with its `backups_to_remove`, and remove nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// The rate at which a remaining backup is verified first, in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,
@@ -129,6 +136,10 @@ pub struct ScheduleBody {
     /// Instead of `keep`: take recovery points, and keep those of this many seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_for: Option<u64>,
+    /// Write backups and points without encryption if the nodes have no backup key, even if their data
+    /// directories are encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plain: bool,
     /// The bytes of keys and values that each node may read per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,
@@ -275,6 +286,9 @@ pub struct ScheduleReply {
     pub keep_for: Option<u64>,
     /// The bytes of keys and values that each node may read per second.
     pub rate: u64,
+    /// Whether the schedule may write plain backups of encrypted nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plain: bool,
     /// When the next backup starts, unless another job is running then.
     pub next_at: u64,
 }
@@ -310,6 +324,9 @@ pub struct JobReply {
     pub backup: Option<String>,
     /// The id of the backup key, if that backup is encrypted.
     pub key_id: Option<String>,
+    /// Whether the request or the schedule has allowed a plain backup of encrypted nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plain: bool,
     /// The cut of the state that a restore writes. That state has every earlier acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores_from: Option<u64>,
@@ -362,6 +379,9 @@ pub struct JobReply {
     pub bytes_per_second: u64,
     /// The estimated remaining time of the phase.
     pub seconds_left: Option<u64>,
+    /// The backups that the dry run of a prune has selected, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups_to_remove: Vec<String>,
     /// The number of backups that were pruned.
     pub backups_removed: Option<u64>,
     /// The number of objects that were pruned.

@@ -10,7 +10,7 @@
 //!           3 CheckKey: flag, [key id text]
 //!           4 WorkOnShare: the fields of Work | share id u64
 //!           5 CheckSpace: bytes varint
-//!           6 Pack: the task as JSON | 7 Points
+//!           6 Pack: the task as JSON | 7 Points | 8 CheckUnencrypted
 //! Report    1 Running: bytes varint | 2 Done: keys, bytes, uploaded bytes: varint each
 //!           3 Failed: cause text | is transient
 //!           4 CutLost: namespace id | cause text
@@ -59,6 +59,9 @@ pub enum Request {
         /// The id of the key. With `None`, the job writes a plain backup, so the node must have no key.
         key: Option<String>,
     },
+    /// Checks that the node's data directory is not encrypted, before a plain backup that no operator has
+    /// allowed. It is sent only in a cluster that supports that choice.
+    CheckUnencrypted {},
     /// Like [`Work`](Self::Work), for the upload of a partition that holds shards of shared cuts. It is
     /// sent only in a cluster that supports parallel backups.
     WorkOnShare {
@@ -146,6 +149,7 @@ encoded_variants!(Request {
     5 => CheckSpace { bytes },
     6 => Pack { task },
     7 => Points {},
+    8 => CheckUnencrypted {},
 });
 encoded_variants!(Report {
     1 => Running { bytes },

@@ -24,6 +24,9 @@ pub struct Job {
     /// The id of the key of the backup that the job writes or reads, if that backup is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// Whether an operator has allowed the job to write a plain backup of encrypted nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allows_plain: bool,
     /// The [series](crate::Origin::series) of the backup that the job has committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<BackupId>,
@@ -239,6 +242,7 @@ impl Job {
             rate,
             work,
             key: None,
+            allows_plain: false,
             series: None,
             base: None,
             verified: None,

@@ -33,6 +33,10 @@ pub struct Schedule {
     /// Whether the schedule has started an encrypted backup. It then never starts a plain one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_encrypted: bool,
+    /// Whether an operator has allowed plain backups of encrypted nodes. It is `None` if a release before
+    /// 0.20.0 has stored the schedule, which then continues with a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allows_plain: Option<bool>,
     /// The cut of the latest backup to this target, or else the time when the schedule was set.
     pub(super) satisfied_at: UnixMillis,
     /// The start of the first period that has no backup yet.
@@ -55,6 +59,7 @@ impl Schedule {
             verified: None,
             rate,
             is_encrypted: false,
+            allows_plain: None,
             satisfied_at: now,
             due_at: now,
             retry_at: None,
@@ -118,6 +123,7 @@ impl Schedule {
         };
         Job {
             verified: self.verified.clone(),
+            allows_plain: self.allows_plain == Some(true),
             ..Job::new(self.url.clone(), self.rate, work, now)
         }
     }

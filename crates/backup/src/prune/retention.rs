@@ -97,6 +97,21 @@ fn is_building_on(one: &Entry, base: &Entry) -> bool {
 }
 
 impl Retention {
+    /// Returns the ids of the backups that a prune would remove from `entries`, oldest first.
+    ///
+    /// # Errors
+    /// [`Error::HasPoints`], if the prune would be refused for that reason.
+    pub fn preview(
+        &self,
+        entries: &[Entry],
+        own: &ClusterTag,
+        now: UnixMillis,
+    ) -> Result<Vec<BackupId>> {
+        self.check(entries)?;
+        let removed = self.select(entries, own, now).into_iter().rev();
+        Ok(removed.map(|entry| entry.id.clone()).collect())
+    }
+
     /// Returns the backups to remove. `entries` are ordered oldest first, and `own` is the cluster
     /// that prunes.
     pub(crate) fn select<'a>(

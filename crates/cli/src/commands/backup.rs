@@ -4,29 +4,29 @@
 //! the job and follows it, so the job survives the command.
 //!
 //! `job` starts and follows jobs, and `progress` displays them meanwhile. `describe` and `rows`
-//! format responses as text. `restore`, `schedule` and `rescue` each implement one command.
+//! format responses as text. `prune`, `restore`, `schedule` and `rescue` each implement one command.
 
 mod job;
 pub(super) mod progress;
+mod prune;
 mod rescue;
 mod restore;
 pub(super) mod rows;
 mod schedule;
 
 use anyhow::Result;
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 pub(super) use ringwood_admin::describe::backup as describe;
-use ringwood_api::json::{BackupBody, PruneBody, VerifyBackupBody};
+use ringwood_api::json::{BackupBody, VerifyBackupBody};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_cli_core::units::Seconds;
 
 use crate::config::target::Target;
 
 pub(crate) use restore::Restore;
 
-use job::{Detach, Throttle};
+use job::{AllowPlain, Detach, Throttle};
 
 /// Back up a whole cluster to an object store or a shared directory.
 ///
@@ -44,7 +44,7 @@ pub(crate) enum Backup {
         target: String,
     },
     Verify(Verify),
-    Prune(Prune),
+    Prune(prune::Prune),
     /// Show the running job, the recent jobs and the schedule.
     Status {
         /// Wait until the latest job has ended, and fail unless it has succeeded.
@@ -70,6 +70,8 @@ pub(crate) struct Create {
     #[arg(long)]
     full: bool,
     #[command(flatten)]
+    plain: AllowPlain,
+    #[command(flatten)]
     throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
@@ -89,36 +91,6 @@ pub(crate) struct Verify {
     detach: Detach,
 }
 
-/// Remove old backups, and delete the objects that no other backup needs.
-///
-/// A backup stays if --keep or --keep-within keeps it. Both apply to the backups of each cluster
-/// separately, and always keep its latest one. A backup that is known to be damaged does not count,
-/// and one that a restore needs stays. The job first downloads and verifies a remaining backup, and
-/// removes nothing if only damaged ones would remain.
-#[derive(Args, Debug)]
-#[command(group = ArgGroup::new("retention").required(true).multiple(true))]
-pub(crate) struct Prune {
-    /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
-    #[arg(value_name = "URL")]
-    target: String,
-    /// Keep this many of the latest backups.
-    #[arg(long, value_name = "COUNT", group = "retention")]
-    keep: Option<u32>,
-    /// Keep the backups that are younger than this, such as 30d.
-    #[arg(long, value_name = "AGE", group = "retention")]
-    keep_within: Option<Seconds>,
-    /// Remove this backup, whatever its age and state. Can be repeated.
-    #[arg(long = "id", value_name = "ID", group = "retention")]
-    ids: Vec<String>,
-    /// Let --id name the base of recovery points, which removes those points too.
-    #[arg(long)]
-    with_points: bool,
-    #[command(flatten)]
-    throttle: Throttle,
-    #[command(flatten)]
-    detach: Detach,
-}
-
 impl Backup {
     /// Runs the subcommand.
     ///
@@ -130,7 +102,7 @@ impl Backup {
             Self::Create(create) => create.run(&client()?, format)?,
             Self::List { target: url } => list(&client()?, &url, format)?,
             Self::Verify(verify) => verify.run(&client()?, format)?,
-            Self::Prune(prune) => prune.run(&client()?, format)?,
+            Self::Prune(prune) => return prune.run(&client()?, format),
             Self::Status { wait } => status(&client()?, wait, format)?,
             Self::Cancel => cancel(&client()?, format)?,
             Self::Schedule(schedule) => schedule.run(&client()?, format)?,
@@ -145,6 +117,7 @@ impl Create {
         let body = BackupBody {
             url: self.target,
             full: self.full,
+            allow_plain: self.plain.allow_plain,
             rate: self.throttle.bytes_per_second(),
         };
         job::run(client, client.admin().back_up(&body), self.detach, format)
@@ -160,20 +133,6 @@ impl Verify {
         };
         let start = client.admin().verify_backup(&body);
         job::run(client, start, self.detach, format)
-    }
-}
-
-impl Prune {
-    fn run(self, client: &Client, format: Format) -> Result<()> {
-        let body = PruneBody {
-            url: self.target,
-            keep: self.keep,
-            keep_within: self.keep_within.map(|Seconds(seconds)| seconds),
-            ids: self.ids,
-            with_points: self.with_points,
-            rate: self.throttle.bytes_per_second(),
-        };
-        job::run(client, client.admin().prune(&body), self.detach, format)
     }
 }
 

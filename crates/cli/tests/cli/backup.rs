@@ -12,6 +12,7 @@ mod large;
 mod lost_majority;
 mod lost_records;
 mod merges;
+mod mistakes;
 mod overwrite;
 mod points;
 mod protection;

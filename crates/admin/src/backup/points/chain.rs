@@ -12,7 +12,7 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Base, ChainRecord, Ledger};
 use ringwood_backup::points::{Chain, Health};
-use ringwood_backup::{BackupId, Error};
+use ringwood_backup::{BackupId, Error, Store};
 use ringwood_control::topology::Feature;
 use ringwood_service::Result;
 use tokio::time::{Instant, sleep_until};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use super::attempt::{Attempts, Taken};
 use super::upkeep::Merger;
 use super::{Settings, Tenure};
+use crate::backup::members::Members;
 use crate::backup::operations::Backups;
 use crate::backup::target::{Target, patiently};
 use crate::backup::{TargetCache, report};
@@ -139,6 +140,11 @@ impl Writer<'_> {
         let target = (self.targets).open(&runtime.backend, &settings.url, &record.newest);
         let target = target.await?;
         if is_check_due {
+            // A node may have been encrypted since the base began.
+            let allows_plain = ledger.point_schedule().and_then(|one| one.allows_plain);
+            if target.keys().is_empty() && allows_plain == Some(false) {
+                Members(runtime).check_unencrypted().await?;
+            }
             self.check(&target, record).await?;
         }
         if let Some((base, problem)) = remedy(&self.health) {

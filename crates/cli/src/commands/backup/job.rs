@@ -44,6 +44,14 @@ pub(super) struct Detach {
     pub(super) detach: bool,
 }
 
+/// The `--allow-plain` flag.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct AllowPlain {
+    /// Without a backup key, write plain backups even if the data directories are encrypted.
+    #[arg(long)]
+    pub(super) allow_plain: bool,
+}
+
 /// The `--rate` option.
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct Throttle {
@@ -103,7 +111,6 @@ pub(super) fn run(
     if let Some(line) = restored_time(&started) {
         output::info(format, line);
     }
-    warn_if_plain(client, &started, format);
     for line in settings(&started) {
         output::info(format, line);
     }
@@ -147,20 +154,6 @@ fn warn_of_late_writes(job: &JobReply, format: Format) {
         );
         output::warn(format, &warning);
     }
-}
-
-/// Warns if `job` writes a plain backup although the server is encrypted.
-pub(super) fn warn_if_plain(client: &Client, job: &JobReply, format: Format) {
-    let node = || client.admin().node().wait();
-    if describe::wrote_plain_backup(job) && node().is_ok_and(|node| node.encryption.is_some()) {
-        warn_of_plain_backup(format);
-    }
-}
-
-pub(super) fn warn_of_plain_backup(format: Format) {
-    let warning = "the data directory is encrypted, but the backup is not; to encrypt backups, give \
-                   a key with --backup-key-file";
-    output::warn(format, warning);
 }
 
 /// Fetches the jobs and the schedule.
@@ -237,6 +230,12 @@ fn explain(error: ClientError) -> anyhow::Error {
             .any(is_unknown)
     {
         return anyhow!("this server's version has no recovery points; upgrade all nodes first");
+    }
+    if error.is(Code::JsonInvalid) && is_unknown(&"dry_run") {
+        return anyhow!(
+            "this server's version has no dry run for this command; upgrade it first, or pass --yes \
+             to run the command itself"
+        );
     }
     error.into()
 }

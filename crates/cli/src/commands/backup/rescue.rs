@@ -8,12 +8,14 @@ use anyhow::Result;
 use clap::Args;
 use ringwood_admin::backup::{Rescued, rescue};
 use ringwood_cli_core::client::ClientError;
-use ringwood_cli_core::outcome::unreadable;
+use ringwood_cli_core::outcome::{UsageError, unreadable};
+use ringwood_cli_core::privacy;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_lsm::Options;
 use serde_json::json;
 
+use super::job::AllowPlain;
 use super::progress::Progress;
 use super::{describe, job, rows};
 use crate::config::encryption::{KeyOption, read_option};
@@ -45,18 +47,25 @@ pub(crate) struct Rescue {
     /// File with the key that encrypts the backup.
     #[arg(long, env = "RINGWOOD_BACKUP_KEY_FILE", value_name = "FILE")]
     backup_key_file: Option<OsString>,
+    #[command(flatten)]
+    plain: AllowPlain,
 }
 
 impl Rescue {
     /// Writes the backup, and warns about the partitions that may be incomplete.
     pub(super) fn run(self, format: Format) -> Result<()> {
+        privacy::limit_new_files_to_group();
         let master_keys = self.key.read(format)?;
         let backup_keys = read_option(self.backup_key_file.as_ref(), format)?.map(|(_, keys)| keys);
         let directories = (self.directories.iter()).map(|path| master_keys.unlock(options(path)?));
         let directories: Vec<Options> = directories.collect::<Result<_>>()?;
         let _owners = Vec::from_iter(directories.iter().map(|one| OwnerGuard::new(&one.path)));
-        if backup_keys.is_none() && directories.iter().any(|one| one.encryption().is_some()) {
-            job::warn_of_plain_backup(format);
+        let is_encrypted = directories.iter().any(|one| one.encryption().is_some());
+        if is_encrypted && backup_keys.is_none() && !self.plain.allow_plain {
+            let message =
+                "a data directory is encrypted, but there is no backup key, so nothing was rescued";
+            let help = "name a key with --backup-key-file, or pass --allow-plain";
+            return Err(UsageError::new(message).with_help(help).into());
         }
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

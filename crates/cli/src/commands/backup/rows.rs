@@ -18,14 +18,17 @@ pub(crate) fn describe_schedule(schedule: &ScheduleReply) -> String {
     let keep = schedule
         .keep
         .map_or("all".to_owned(), |keep| keep.to_string());
-    let rate = match schedule.rate {
+    let mut options = match schedule.rate {
         UNLIMITED_RATE.. => "unthrottled".to_owned(),
         rate => format!("at {}/s", human::bytes(rate)),
     };
+    if schedule.allow_plain {
+        options += ", plain backups allowed";
+    }
     let (url, next) = (&schedule.url, human::timestamp(schedule.next_at));
     match schedule.keep_for.map(|age| Span(age.saturating_mul(1000))) {
-        Some(age) => format!("a recovery point every {every} to {url}, kept for {age}, {rate}"),
-        None => format!("every {every} to {url}, keeping {keep}, {rate}; next at {next}"),
+        Some(age) => format!("a recovery point every {every} to {url}, kept for {age}, {options}"),
+        None => format!("every {every} to {url}, keeping {keep}, {options}; next at {next}"),
     }
 }
 

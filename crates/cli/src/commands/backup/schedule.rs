@@ -9,9 +9,9 @@ use ringwood_api::json::ScheduleBody;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_cli_core::units::{Seconds, Span};
+use ringwood_cli_core::units::{Seconds, Span, with_unit};
 
-use super::job::{self, Detach, Status, Throttle};
+use super::job::{self, AllowPlain, Detach, Status, Throttle};
 use super::{describe, rows};
 
 const FIRST_POINT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,6 +24,7 @@ const FIRST_POINT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Args, Debug)]
 #[command(
     mut_arg("rate", |rate| rate.requires("target")),
+    mut_arg("allow_plain", |plain| plain.requires("target")),
     mut_arg("detach", |detach| detach.requires("target"))
 )]
 pub(crate) struct Schedule {
@@ -32,20 +33,22 @@ pub(crate) struct Schedule {
     target: Option<String>,
     /// Time between two recovery points or backups, such as 10s or 6h. The minimum is 100ms for
     /// points, and 1s for backups.
-    #[arg(long, value_name = "TIME", requires = "target")]
+    #[arg(long, value_name = "TIME", requires = "target", value_parser = with_unit::<Span>)]
     every: Option<Span>,
     /// Take recovery points, and keep them for this long, such as 7d.
-    #[arg(long, value_name = "AGE", requires = "target", conflicts_with = "keep", value_parser = parse_keep_for)]
+    #[arg(long, value_name = "AGE", requires = "target", conflicts_with = "keep", value_parser = with_unit::<Seconds>)]
     keep_for: Option<Seconds>,
     /// Verify each backup, and then prune the target to this many backups. The default keeps all.
     #[arg(long, value_name = "COUNT", requires = "target")]
     keep: Option<u32>,
     #[command(flatten)]
+    plain: AllowPlain,
+    #[command(flatten)]
     throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
     /// Remove the schedule. Existing backups stay, and a running one continues.
-    #[arg(long, conflicts_with_all = ["target", "every", "keep_for", "keep", "rate", "detach"])]
+    #[arg(long, conflicts_with_all = ["target", "every", "keep_for", "keep", "allow_plain", "rate", "detach"])]
     off: bool,
 }
 
@@ -71,6 +74,7 @@ impl Schedule {
             every: if is_in_seconds { every / 1000 } else { 0 },
             every_ms: (!is_in_seconds).then_some(every),
             keep: self.keep,
+            allow_plain: self.plain.allow_plain,
             keep_for: self.keep_for.map(|Seconds(seconds)| seconds),
             rate: self.throttle.bytes_per_second(),
         };
@@ -78,9 +82,6 @@ impl Schedule {
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));
-        if let Some(first) = first {
-            job::warn_if_plain(client, first, format);
-        }
         match first.filter(|_| !self.detach.detach) {
             None => Ok(show(&status)?),
             Some(first) => {
@@ -97,14 +98,6 @@ impl Schedule {
             }
         }
     }
-}
-
-/// Parses an age that has a unit. A bare number could be meant as days or as a count, and the schedule
-/// would prune all points older than that many seconds.
-fn parse_keep_for(text: &str) -> Result<Seconds, &'static str> {
-    let has_unit = text.contains(char::is_alphabetic);
-    let age = text.parse().ok().filter(|_| has_unit);
-    age.ok_or("the age needs a unit, as in 90m, 12h or 30d, and cannot have a fraction of a second")
 }
 
 /// Waits briefly for a point after the base, so that the present time can be restored when the command ends.

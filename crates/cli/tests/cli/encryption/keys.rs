@@ -11,7 +11,7 @@ const OFFLINE: [&str; 7] = [
     "repair @data",
     "reset-clock @data",
     "checkpoint @data @copy",
-    "backup rescue file:rescued @data",
+    "backup rescue file:rescued @data --allow-plain",
     "vouch @data",
     "recover --yes --data-dir @data",
 ];
