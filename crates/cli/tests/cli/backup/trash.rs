@@ -1,5 +1,7 @@
 //! The trash together with backups, restores and a cluster.
 
+mod revisions;
+
 use std::thread;
 use std::time::Duration;
 
@@ -92,4 +94,26 @@ fn any_member_brings_back_large_values_and_the_leader_ends_the_period() {
             .to_string()
             .contains("its period had ended")
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn many_drops_push_no_data_out_of_the_trash() {
+    let site = Site::new();
+    let node = Server::start_with(&site.path("node"), &["--partitions=128"]);
+    site.run(&node, "namespace create orders --mode strong");
+    site.run(&node, "put -n orders key value");
+    site.run(&node, "namespace drop orders --yes");
+    let wide = r#"{"name":"test","policy":{"mode":"strong","shards":128}}"#;
+    for round in 0..70 {
+        let body = if round < 4 {
+            wide
+        } else {
+            r#"{"name":"test"}"#
+        };
+        http::call("POST", &node.url, "/v1/namespaces", body).unwrap();
+        http::call("DELETE", &node.url, "/v1/namespaces/test", "").unwrap();
+    }
+    site.run(&node, "namespace undrop orders");
+    site.run(&node, "get -n orders key");
 }

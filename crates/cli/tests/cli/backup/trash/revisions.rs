@@ -1,0 +1,232 @@
+//! The revisions and fencing tokens of a name only rise, whichever namespace has it (`floors-2`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringwood_env::SeededRandom;
+use ringwood_testkit::http;
+use serde_json::{Value, json};
+
+use super::super::{Site, get};
+use crate::cluster::{start_nodes, wait_until};
+use crate::support::Server;
+
+const NAMES: [&str; 2] = ["a", "b"];
+/// Enough keys to reach each of four shards.
+const KEYS: usize = 12;
+
+/// Repeats a request while the cluster is unavailable, and returns the status and the body.
+fn request(node: &Server, method: &str, path: &str, body: &str) -> (u16, Value) {
+    let mut reply = None;
+    wait_until("the request has an outcome", || {
+        let (status, body) = http::send(method, &node.url, path, body.as_bytes()).unwrap();
+        reply = Some((status, serde_json::from_slice(&body).unwrap_or_default()));
+        status < 500
+    });
+    reply.unwrap()
+}
+
+#[track_caller]
+fn call(node: &Server, method: &str, path: &str, body: &str) -> Value {
+    let (status, reply) = request(node, method, path, body);
+    assert_eq!(status / 100, 2, "{method} {path}: {reply}");
+    reply
+}
+
+fn number(text: &Value) -> u64 {
+    text.as_str().unwrap().parse().unwrap()
+}
+
+/// Takes a lock under a new lease, and returns the lease and the fencing token.
+fn lock(node: &Server, name: &str, key: &str) -> (u64, u64) {
+    let body = json!({"ttl": 600, "for_key": key}).to_string();
+    let lease = call(
+        node,
+        "POST",
+        &format!("/v1/namespaces/{name}/leases"),
+        &body,
+    );
+    let body = json!({"lease": lease["lease"]}).to_string();
+    let lock = call(
+        node,
+        "POST",
+        &format!("/v1/namespaces/{name}/locks/{key}"),
+        &body,
+    );
+    (number(&lease["lease"]), number(&lock["token"]))
+}
+
+/// What the clients of the names have seen, and what the present namespaces must contain.
+#[derive(Default)]
+struct Clients {
+    /// The last revision of each key under each name.
+    revisions: BTreeMap<(&'static str, String), u64>,
+    leases: BTreeSet<(&'static str, u64)>,
+    /// The last value that was written, by the uid of the namespace.
+    values: BTreeMap<String, String>,
+    steps: Vec<String>,
+}
+
+impl Clients {
+    fn check(&mut self, node: &Server, name: &'static str) {
+        let path = format!("/v1/namespaces/{name}");
+        let (200, namespace) = request(node, "GET", &path, "") else {
+            return;
+        };
+        let value = self.steps.len().to_string();
+        let earlier = self
+            .values
+            .insert(namespace["uid"].to_string(), value.clone());
+        for key in (0..KEYS).map(|key| format!("k{key}")) {
+            if let Some(earlier) = &earlier {
+                let stored = call(node, "GET", &format!("{path}/raw/{key}"), "");
+                assert_eq!(stored.to_string(), *earlier, "{name}: {:#?}", self.steps);
+            }
+            let put = call(node, "PUT", &format!("{path}/kv/{key}"), &value);
+            self.see(name, key, number(&put["revision"]));
+        }
+        let (lease, token) = lock(node, name, "lock");
+        self.see(name, "lock".to_owned(), token);
+        assert!(self.leases.insert((name, lease)), "{:#?}", self.steps);
+        call(node, "DELETE", &format!("{path}/leases/{lease}"), "");
+    }
+
+    fn see(&mut self, name: &'static str, key: String, revision: u64) {
+        let earlier = self.revisions.insert((name, key), revision);
+        let steps = &self.steps;
+        assert!(
+            earlier < Some(revision),
+            "{name} falls from {earlier:?} to {revision}: {steps:#?}"
+        );
+    }
+}
+
+/// Returns a random command, which need not suit the present namespaces.
+fn random_command(random: &SeededRandom, node: &Server) -> Option<String> {
+    let name = random.pick(&NAMES);
+    let trash = get(node, "/v1/trash");
+    let entries = trash["namespaces"].as_array().unwrap();
+    let entry = (!entries.is_empty()).then(|| random.pick(entries));
+    let entry = entry.map(|one| format!("{} --id {}", one["name"].as_str().unwrap(), one["id"]));
+    Some(match random.below(16) {
+        0..4 => format!(
+            "namespace create {name} --mode strong --shards {}",
+            random.pick(&[1, 4])
+        ),
+        4..6 => format!("namespace drop {name} --yes"),
+        6 => format!("namespace drop {name} --purge --yes"),
+        7 => format!("namespace purge {} --yes", entry?),
+        8..13 => format!("namespace undrop {} --as {name} --replace --yes", entry?),
+        13 => "backup create URL".to_owned(),
+        _ => format!(
+            "restore URL -n {} --as {name} --overwrite --yes",
+            random.pick(&NAMES)
+        ),
+    })
+}
+
+/// Runs random commands through random nodes, and restarts a node now and then.
+fn check_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usize) {
+    let random = SeededRandom::new(seed);
+    let mut clients = Clients::default();
+    for name in NAMES {
+        site.run(&nodes[0], &format!("namespace create {name} --mode strong"));
+        clients.check(&nodes[0], name);
+    }
+    site.back_up(&nodes[0]);
+    while clients.steps.len() < steps {
+        let node = &mut nodes[random.index(nodes.len())];
+        if random.chance(0.05) {
+            node.kill();
+            node.restart();
+            wait_until("the node is ready", || {
+                request(node, "GET", "/readyz", "").0 == 200
+            });
+        }
+        if let Some(command) = random_command(&random, node)
+            && node.run(&site.words(&command)).code == 0
+        {
+            clients.steps.push(command);
+            for name in NAMES {
+                clients.check(node, name);
+            }
+        }
+    }
+    for kind in ["namespace create", "namespace undrop", "restore"] {
+        let steps = &clients.steps;
+        assert!(steps.iter().any(|one| one.starts_with(kind)), "{steps:#?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn revisions_rise_through_random_histories_of_a_standalone_node() {
+    for seed in 1..=2 {
+        let site = Site::new();
+        let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
+        check_random_history(&site, &mut [node], seed, 40);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn revisions_rise_through_a_random_history_of_a_cluster() {
+    let site = Site::new();
+    let mut nodes: [Server; 3] = start_nodes(site.directory.path(), "8", &[]);
+    check_random_history(&site, &mut nodes, 3, 30);
+}
+
+#[test]
+#[ignore = "slow"]
+fn revision_and_lease_of_a_dropped_namespace_match_nothing_in_its_successor() {
+    let site = Site::new();
+    let node = site.node("node");
+    let start = || {
+        site.run(&node, "namespace create a --mode strong");
+        let put = call(&node, "PUT", "/v1/namespaces/a/kv/key", "value");
+        (number(&put["revision"]), lock(&node, "a", "lock"))
+    };
+    let (revision, (lease, token)) = start();
+    site.run(&node, "namespace drop a --yes");
+    let (_, (_, later_token)) = start();
+    assert!(later_token > token, "{later_token} follows {token}");
+    let stale = format!("put -n a key stale --if-revision {revision}");
+    assert_eq!(node.run(&site.words(&stale)).code, 4);
+    let keep_alive = format!("/v1/namespaces/a/leases/{lease}/keep-alive");
+    assert_eq!(request(&node, "POST", &keep_alive, "").0, 404);
+
+    // The first namespace returns with its lease, and continues above the second.
+    site.run(&node, "namespace undrop a --replace --yes");
+    call(&node, "POST", &keep_alive, "");
+    assert!(lock(&node, "a", "other").1 > later_token);
+}
+
+#[test]
+#[ignore = "slow"]
+fn undrop_renews_the_shards_while_a_voter_is_down() {
+    let site = Site::new();
+    let [first, second, mut third] = start_nodes(site.directory.path(), "8", &[]);
+    let mut clients = Clients::default();
+    for command in [
+        "create a --mode strong --shards 4",
+        "drop a --yes",
+        "create a --mode strong",
+    ] {
+        site.run(&first, &format!("namespace {command}"));
+        clients.check(&first, "a");
+    }
+    third.kill();
+    wait_until("the undrop succeeds", || {
+        first
+            .run(&site.words("namespace undrop a --replace --yes"))
+            .code
+            == 0
+    });
+    clients.steps.push("undrop".to_owned());
+    clients.check(&second, "a");
+
+    // The majority now needs the copies that have missed the renewal.
+    third.restart();
+    site.run(&first, "cluster can-stop n1 --wait");
+    drop(second);
+    clients.check(&third, "a");
+}
