@@ -28,6 +28,29 @@ fn server_listens_on_localhost() {
 }
 
 #[test]
+fn comment_without_a_space_is_no_token() {
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+    const DISABLED: &str = "#fedcba9876543210fedcba9876543210";
+    const COMMENT: &str = "#production-tokens";
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("tokens");
+    fs::write(&file, [COMMENT, DISABLED, TOKEN].join("\n")).unwrap();
+    let arguments = ["--token-file", file.to_str().unwrap()];
+    let server = Server::start_with(&home.path().join("data"), &arguments);
+    for (token, status) in [(TOKEN, 404), (DISABLED, 401), (COMMENT, 401)] {
+        assert_eq!(status_of_get(&server, token), status, "{token}");
+    }
+}
+
+/// Reads a missing key with `token`, and returns the HTTP status.
+fn status_of_get(server: &Server, token: &str) -> u16 {
+    let request = ureq::get(format!("{}/kv/k", server.url));
+    let request = request.header("authorization", format!("Bearer {token}"));
+    let request = request.config().proxy(None).http_status_as_error(false);
+    request.build().call().unwrap().status().as_u16()
+}
+
+#[test]
 fn files_are_read_with_a_byte_order_mark_in_utf16_and_with_crlf() {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
     let encodings: [fn(&str) -> Vec<u8>; 3] = [
@@ -54,10 +77,7 @@ fn files_are_read_with_a_byte_order_mark_in_utf16_and_with_crlf() {
         assert_eq!(scan.code, 0, "{scan:?}");
     }
     for (token, status) in [(TOKEN, 404), ("####################", 401)] {
-        let request = ureq::get(format!("{}/kv/k", server.url));
-        let request = request.header("authorization", format!("Bearer {token}"));
-        let request = request.config().proxy(None).http_status_as_error(false);
-        assert_eq!(request.build().call().unwrap().status(), status);
+        assert_eq!(status_of_get(&server, token), status);
     }
     let secret = ["--peer-listen=127.0.0.1:0", "--peer-secret-file=tokens"];
     let shown = show(home, &secret, &[]);

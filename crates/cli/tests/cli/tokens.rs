@@ -209,6 +209,7 @@ fn ports_beyond_loopback_require_a_secret_or_insecure() {
     assert!(reported.contains("http.allowed_hosts"), "{reported}");
 
     fs::set_permissions(tokens, Permissions::from_mode(0o644)).unwrap();
+    fs::remove_dir_all(data).unwrap();
     let insecure = [&both[one.len()..], &["--insecure"]].concat();
     let reported = log_of(start(&insecure));
     for port in ["reach the client port", "reach the peer port"] {
@@ -232,7 +233,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
         ("", "no token"),
         ("\n\n", "no token"),
         ("####################\n# secret\n", "no token"),
-        ("#secret\n", "put a space after the #"),
+        ("#secret-of-enough-length\n", "starts with # is a comment"),
         ("# old\rhunter2\r", "line 2 has 7 characters"),
         ("hunter2\n", "line 1 has 7 characters"),
         ("0123456789abcdef0123456789abcdef\nsecret", "line 2 has 6"),

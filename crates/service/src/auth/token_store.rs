@@ -34,7 +34,8 @@ struct FileToken {
 pub enum InvalidTokens {
     /// The file contains only whitespace and comments.
     #[error(
-        "the file contains no token; write one token per line, for example from `openssl rand -hex 32`"
+        "the file contains no token; write one token per line, for example from `openssl rand -hex 32`. \
+         A line that starts with # is a comment"
     )]
     Empty,
     /// A token is short enough to be guessed.
@@ -49,16 +50,10 @@ pub enum InvalidTokens {
         /// The length of the token.
         len: usize,
     },
-    /// A line starts with `#`, but is neither a comment nor a token.
-    #[error("line {line} is too short for a token; to make it a comment, put a space after the #")]
-    NoSpaceAfterHash {
-        /// The line number, starting at 1.
-        line: usize,
-    },
     /// A token contains characters that a header cannot carry unchanged.
     #[error(
         "line {line} is not a valid token; use only ASCII letters, digits and punctuation, without spaces, \
-         and put comments on their own lines, after `# `"
+         and put comments on their own lines, after `#`"
     )]
     NotPlain {
         /// The line number, starting at 1.
@@ -70,8 +65,8 @@ impl TokenStore {
     /// The minimum length of a token, in characters.
     pub const LEN_MIN: usize = 16;
 
-    /// Parses one token per line. Blank lines and comments are ignored. A comment is a line of only
-    /// `#`, or a line whose leading `#` are followed by a space.
+    /// Parses one token per line. Blank lines and lines that start with `#` are ignored. No token
+    /// can start with `#`, because a comment or a disabled token would then grant access.
     ///
     /// # Errors
     /// Fails if there is no token, or if a token is too short or has invalid characters.
@@ -80,10 +75,7 @@ impl TokenStore {
         for (token, line) in text.split(|&byte| byte == b'\n').zip(1..) {
             let token = token.trim_ascii();
             match token.len() {
-                _ if is_blank_or_comment(token) => {}
-                ..Self::LEN_MIN if token.starts_with(b"#") => {
-                    return Err(InvalidTokens::NoSpaceAfterHash { line });
-                }
+                _ if token.is_empty() || token.starts_with(b"#") => {}
                 _ if !token.iter().all(u8::is_ascii_graphic) => {
                     return Err(InvalidTokens::NotPlain { line });
                 }
@@ -149,12 +141,6 @@ impl TokenStore {
             changed.await;
         }
     }
-}
-
-/// `#` followed by any other character can begin a token.
-fn is_blank_or_comment(line: &[u8]) -> bool {
-    let first = line.iter().find(|&&byte| byte != b'#');
-    first.is_none_or(u8::is_ascii_whitespace)
 }
 
 /// Compares eight bytes at a time, which is faster than [`ConstantTimeEq`] on slices.
