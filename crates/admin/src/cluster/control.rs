@@ -6,6 +6,7 @@
 //! the outcome `unknown`.
 
 mod risk;
+mod unshipped;
 
 use std::time::Duration;
 
@@ -333,11 +334,12 @@ impl<'a> ClusterControl<'a> {
         result.map(|()| after)
     }
 
-    /// Removes a region with all its nodes and replicas. Its unshipped writes are lost.
+    /// Removes a region with all its nodes and replicas. The unshipped writes of nodes that are
+    /// down are lost.
     ///
     /// # Errors
     /// `REGION_NOT_FOUND`, `LAST_COPY`, or `CLUSTER_REFUSED` if it is this node's region, the last
-    /// serving one, or the home of a strong namespace.
+    /// serving one or the home of a strong namespace, or if a running node still has writes to deliver.
     pub async fn remove_region(
         self,
         context: &RequestContext<'_>,
@@ -355,9 +357,12 @@ impl<'a> ClusterControl<'a> {
             );
             return Err(ServiceError::new(Code::ClusterRefused, detail));
         }
-        let name = name.to_owned();
-        self.execute(context, &snapshot, vec![Command::RemoveRegion { name }])
-            .await
+        let commands = vec![Command::RemoveRegion { name: name.into() }];
+        // An invalid request is rejected with its own cause, and without a wait.
+        dry_run(&snapshot, &commands)?;
+        let delivery = unshipped::await_delivery(self.backend, context, &snapshot, name);
+        Box::pin(delivery).await?;
+        self.execute(context, &snapshot, commands).await
     }
 
     /// Schedules an anti-entropy repair of every replica, without waiting for it to finish.

@@ -34,12 +34,12 @@ impl Client {
         request.json(&body).await?.json::<SettingsReply>().map(drop)
     }
 
-    /// Removes a region and all its nodes from the cluster. Writes that the region has acknowledged
-    /// and not yet shipped are lost, and its nodes can return only with empty disks.
+    /// Removes a region and all its nodes from the cluster. The unshipped writes of nodes that are
+    /// down are lost, and the nodes can return only with empty disks.
     ///
     /// # Errors
     /// `REGION_NOT_FOUND`, `CLUSTER_UNDECIDED`, or `CLUSTER_REFUSED` if the client's requests go to
-    /// that region or a strong namespace depends on it.
+    /// that region, a strong namespace depends on it, or a running node still has unshipped writes.
     pub async fn remove_region(&self, name: &str) -> Result<()> {
         let path = format!("{}/remove", region_path(name));
         let response = self.request(Method::Post, &path).await?;

@@ -36,8 +36,9 @@ pub(crate) enum Region {
     },
     /// Remove a region and all its nodes from the cluster.
     ///
-    /// Writes that the region has acknowledged and not yet shipped are lost. Its nodes can return
-    /// only with empty disks. Run the command against a node of another region. It asks for
+    /// Move its clients away first. The command exits with 4 while a running node of the region has
+    /// writes that no other region has. Such writes are lost if their node is down. The nodes can
+    /// return only with empty disks. Run the command against a node of another region. It asks for
     /// confirmation on a terminal and requires --yes otherwise.
     Remove {
         /// Name of the region.
@@ -133,8 +134,8 @@ fn remove(client: &Client, name: &str, yes: bool, format: Format) -> Result<Outc
     let RegionsReply(regions) = client.admin().regions().wait()?;
     let region = find(&regions, name)?;
     let loss = format!(
-        "removing {name} removes its {} nodes for good, and loses the writes that they have \
-         acknowledged and not yet shipped",
+        "removing {name} removes its {} nodes for good, and loses the unshipped writes of those that \
+         are down",
         region.nodes
     );
     let refused = format!("{loss}; nothing was changed");

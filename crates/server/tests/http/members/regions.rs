@@ -62,3 +62,57 @@ async fn region_is_added_reported_and_removed() {
         json!({"eu": 1})
     );
 }
+
+/// Starts `n1` and `n3` in `eu` and `n2` in `us`, with one replica in each region. The result is in
+/// the order of the names.
+async fn start_two_regions() -> [Whole; 3] {
+    let n1 = start_in("eu", "n1", None).await;
+    n1.must("settings", json!({"replicas": 1})).await;
+    let n3 = start_in("eu", "n3", Some(&n1)).await;
+    let n2 = start_in("us", "n2", Some(&n1)).await;
+    n1.must("rebalance", json!({})).await;
+    n1.until(|now| now["moves"] == 0).await;
+    let replicas = json!({"region_replicas": {"eu": 1, "us": 1}});
+    n1.must("settings", replicas).await;
+    let is_settled = |now: &Value| {
+        let (eu, us) = (&now["regions"][0], &now["regions"][1]);
+        us["state"] == "serving" && eu["lag_seconds"] == 0.0 && now["moves"] == 0
+    };
+    n1.until(is_settled).await;
+    n2.until(is_settled).await;
+    [n1, n2, n3]
+}
+
+/// While `n3` is frozen, the writes of `us` to its partitions exist only on `n2`.
+#[tokio::test]
+#[ignore = "slow"]
+async fn running_region_is_removed_only_after_it_has_shipped_its_writes() {
+    let [n1, n2, n3] = start_two_regions().await;
+    let paths = Vec::from_iter((0..20).map(|number| format!("/kv/{number}")));
+    let frozen = n3.freeze().await;
+    let mut us = Client::connect(n2.address).await;
+    for path in &paths {
+        assert_eq!(us.put(path, b"paid").await.status, 204);
+    }
+    let refused = n1.change("regions/us/remove", json!({})).await;
+    assert_eq!(refused.status, 409, "{}", refused.json());
+    assert!(refused.json().to_string().contains("n2 may hold"));
+
+    drop(frozen);
+    n1.until(|now| now["regions"][0]["lag_seconds"] == 0.0)
+        .await;
+    n1.must("regions/us/remove", json!({})).await;
+    let mut eu = Client::connect(n1.address).await;
+    for path in &paths {
+        assert_eq!(eu.get(path).await.status, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn region_that_is_down_is_removed_without_its_reports() {
+    let [n1, n2, _n3] = start_two_regions().await;
+    drop(n2);
+    n1.until(|now| now["nodes"]["healthy"] == 2).await;
+    n1.must("regions/us/remove", json!({})).await;
+}

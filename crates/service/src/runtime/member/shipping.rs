@@ -177,11 +177,16 @@ impl Member {
         let (me, placement) = (self.node.identity().node, self.node.placement());
         let mut asked = ShippingReport::minters(&view);
         asked.retain(|&node| node != me && placement.is_healthy(node));
-        let answers = self.ask_each(&asked, LagRequest, LAG_TIMEOUT).await;
-        let answered = answers.into_iter();
-        let answered = answered.filter_map(|(node, report)| Some((node, report.ok()?)));
-        let mut reports: BTreeMap<_, _> = answered.collect();
+        let mut reports = self.shipping_reports(&asked).await;
         reports.insert(me, self.node.shipping().report());
         ShippingReport::of_cluster(&view, &reports)
+    }
+
+    /// Returns the own reports of the other `nodes` that respond within 500 ms.
+    pub async fn shipping_reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, ShippingReport> {
+        let answers = self.ask_each(nodes, LagRequest, LAG_TIMEOUT).await;
+        (answers.into_iter())
+            .filter_map(|(node, report)| Some((node, report.ok()?)))
+            .collect()
     }
 }
