@@ -34,7 +34,8 @@ const LAST: usize = 900;
 /// Run commands at an interactive prompt.
 ///
 /// Type commands without the leading `ringwood`. If stdin is not a terminal, one command is read
-/// from each line. All of them are run, and the exit code is that of the first failure.
+/// from each line. Such a script stops at the first command that fails, with its exit code. It
+/// continues if `get`, `exists` or `ttl` finds no key, and then exits with 3.
 #[derive(Args, Debug)]
 pub(crate) struct Repl {}
 
@@ -42,7 +43,7 @@ impl Repl {
     /// Runs commands until the end of the input or `exit`.
     ///
     /// # Errors
-    /// If the input cannot be read. A failed command is reported and does not end the prompt.
+    /// If the input cannot be read. A failed command is reported, and ends only a script.
     pub(crate) fn run(
         self,
         target: &Target,
@@ -61,14 +62,15 @@ impl Repl {
     }
 }
 
+/// Runs a script. It stops at a failure, because its later lines rely on the earlier ones. After a
+/// failed `use`, for example, they would change another namespace.
 fn piped(mut session: Session) -> Result<Outcome> {
-    let mut first_failure = Outcome::Done;
+    let mut outcome = Outcome::Done;
     for (line, number) in io::stdin().lock().split(b'\n').zip(1..) {
         let line = line.context("cannot read stdin")?;
         let end = match std::str::from_utf8(&line) {
             Ok(line) => session.run(line, Stdin::Lines)?.end,
             Err(error) => {
-                // Report the invalid line and continue with the next.
                 output::diagnostic(format_args!(
                     "error: line {number} has invalid UTF-8 at byte {} and was not run; use \
                      `batch` with base64 for binary keys and values",
@@ -79,11 +81,16 @@ fn piped(mut session: Session) -> Result<Outcome> {
         };
         match end {
             End::Leave => break,
-            End::Ran(outcome) if first_failure == Outcome::Done => first_failure = outcome,
-            End::Ran(_) => {}
+            End::Ran(Outcome::Done) => {}
+            End::Missed => outcome = Outcome::NotFound,
+            End::Ran(failure) => {
+                let stop = format_args!("the script has stopped at line {number}");
+                output::info(session.format, stop);
+                return Ok(failure);
+            }
         }
     }
-    Ok(first_failure)
+    Ok(outcome)
 }
 
 /// The source of the prompt's input.
@@ -98,6 +105,8 @@ enum Stdin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Ran(Outcome),
+    /// A read has found nothing, which is its answer and does not stop a script.
+    Missed,
     Leave,
 }
 
@@ -179,6 +188,10 @@ impl Session {
                 ));
                 ran(End::Ran(Outcome::Usage), keep)
             }
+            Some(("get" | "exists" | "ttl", _)) => match self.start(&words, stdin)? {
+                Outcome::NotFound => ran(End::Missed, keep),
+                outcome => ran(End::Ran(outcome), keep),
+            },
             _ => ran(End::Ran(self.start(&words, stdin)?), keep),
         }
     }
