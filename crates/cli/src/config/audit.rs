@@ -17,7 +17,11 @@ impl Loaded {
         let audit = &self.raw.audit;
         let Some(path) = &audit.log.0 else {
             let defaults = AuditConfig::new("");
-            if (audit.level, audit.on_failure) != (defaults.level, defaults.on_failure) {
+            if audit.on_failure != defaults.on_failure {
+                let why = "no request could be audited; set audit.log (--audit-log)";
+                return Err(self.invalid("audit.on_failure", why.into()));
+            }
+            if audit.level != defaults.level {
                 warnings.push(
                     "nothing is audited, because audit.log (--audit-log) is not set; the other \
                      audit settings have no effect"

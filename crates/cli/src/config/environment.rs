@@ -2,7 +2,8 @@
 //!
 //! An unknown variable gives a warning rather than an error, because other programs use the prefix
 //! too. Kubernetes, for example, describes each Service named `ringwood` or `ringwood-…` with
-//! several variables in every pod. Those are ignored without a warning.
+//! several variables in every pod. Those are ignored without a warning. A misspelling of an
+//! [essential key](ESSENTIAL_KEYS) is an error, unless another source sets that key.
 
 mod otel;
 
@@ -32,6 +33,26 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "LEASE",
 ];
 
+/// The keys without which a node starts with other data, in another cluster, or with less protection.
+const ESSENTIAL_KEYS: &[&str] = &[
+    "allow_from",
+    "audit.log",
+    "audit.on_failure",
+    "backup_key_file",
+    "cluster.bootstrap_expect",
+    "cluster.hold_upgrade",
+    "cluster.join",
+    "cluster.peer_allow_from",
+    "cluster.peer_listen",
+    "cluster.peer_secret_file",
+    "cluster.peer_tls_cert",
+    "cluster.region",
+    "data_dir",
+    "encryption_key_file",
+    "http.token_file",
+    "tls.cert",
+];
+
 /// The `RINGWOOD_*` and `OTEL_*` variables of a process.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
@@ -39,6 +60,8 @@ pub(super) struct Environment {
     pub(super) settings: Vec<(String, String)>,
     /// One warning for each unknown variable.
     pub(super) unknown: Vec<String>,
+    /// The unknown variables that resemble an essential key, each after that key.
+    pub(super) misspelt: Vec<(String, String)>,
     pub(super) otel: OtelVariables,
     has_client_token_file: bool,
 }
@@ -65,7 +88,11 @@ impl Environment {
             if let Some(key) = known.iter().find(|key| variable(key) == name) {
                 found.settings.push(((*key).to_owned(), value));
             } else if !NON_KEY_VARIABLES.contains(&bare) && !describes_service(&name, &value) {
-                found.unknown.push(warn_of(&given, bare));
+                let meant = meant_key(bare);
+                found.unknown.push(warn_of(&given, meant.as_deref()));
+                if let Some(key) = meant.filter(|key| ESSENTIAL_KEYS.contains(&key.as_str())) {
+                    found.misspelt.push((key, given));
+                }
             }
         }
         found.settings.sort();
@@ -86,13 +113,17 @@ impl Environment {
     }
 }
 
-fn warn_of(name: &str, bare: &str) -> String {
-    let key = match bare {
+/// Returns the key that an unknown variable resembles. `bare` is its name without the prefix.
+fn meant_key(bare: &str) -> Option<String> {
+    match bare {
         "PORT" | "HOST" | "ADDRESS" => Some("listen".to_owned()),
         _ => closest(&bare.to_lowercase(), |key| key.replace('.', "_")),
-    };
-    let hint = match key {
-        Some(key) => format!("did you mean {:?}?", variable(&key)),
+    }
+}
+
+fn warn_of(name: &str, meant: Option<&str>) -> String {
+    let hint = match meant {
+        Some(key) => format!("did you mean {:?}?", variable(key)),
         None => "`ringwood config show` lists all keys".to_owned(),
     };
     format!("ignoring the unknown environment variable {name:?}; {hint}")

@@ -112,7 +112,8 @@ pub(crate) struct Sources {
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct ClusterFlags {
-    /// Address for connections from other nodes. With it, the node creates or joins a cluster.
+    /// Address for connections from other nodes. With it, the node is a cluster member. An empty node
+    /// without --join waits for another node, unless `ringwood init` has prepared its directory.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) peer_listen: Option<String>,
 
@@ -226,6 +227,14 @@ impl Sources {
             ignored: environment.unknown.clone(),
             otel: environment.otel.clone(),
         };
+        let mut misspelt = environment.misspelt.iter();
+        if let Some((key, name)) = misspelt.find(|(key, _)| loaded.origin(key) == DEFAULT) {
+            return Err(ConfigError::UnknownKey {
+                key: name.clone(),
+                origin: "the environment".to_owned(),
+                suggestion: format!("; rename it to {}, or unset it", variable(key)),
+            });
+        }
         if loaded.raw.http.token_file.0.is_none() {
             loaded.ignored.extend(environment.token_file_warning());
         }

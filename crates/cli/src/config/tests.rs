@@ -436,7 +436,7 @@ fn invalid_networks_and_audit_settings_name_their_key() {
         let (key, _) = setting.split_once('=').unwrap();
         assert!(error.contains(key) && error.contains(why), "{error}");
     }
-    let without_log = set(&["audit.on_failure=refuse"]).unwrap().check().unwrap();
+    let without_log = set(&["audit.level=writes"]).unwrap().check().unwrap();
     assert!(without_log.warnings[0].contains("nothing is audited"));
 }
 
