@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use ringwood_api::json::{CompatPageReply, Encoding, PutBody};
 use ringwood_node::{Put, Scan};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::call::Call;
 use super::strong::past;
@@ -127,8 +128,7 @@ fn apply_body(put: &mut Put, body: PutBody, default_encoding: Encoding) -> Resul
 /// Parses the body of a put as JSON. Returns `None` if the body is the value itself.
 ///
 /// A body declared as JSON must be a valid [`PutBody`]. A body without a content type, or with the
-/// form type that `curl` sends by default, is the value itself unless it is a valid [`PutBody`] or
-/// has the fields of an [`Envelope`].
+/// form type that `curl` sends by default, is the value itself unless it is an [`Envelope`].
 fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
     let given = headers
         .content_type
@@ -153,13 +153,12 @@ fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
     }
 }
 
-/// The fields that show that a body is meant as a [`PutBody`], even if its other fields are wrong.
+/// The field that shows that a body is meant as a [`PutBody`], even if it is invalid. Storing such a
+/// body as it is would give the key a wrong value, and no TTL.
 #[derive(Deserialize)]
 struct Envelope {
     #[serde(rename = "value")]
-    _value: String,
-    #[serde(rename = "encoding")]
-    _encoding: Encoding,
+    _value: IgnoredAny,
 }
 
 async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
@@ -242,8 +241,7 @@ mod tests {
             "",
             "[]",
             r#"["aGk=",null,3,null,null]"#,
-            r#"{"value":3}"#,
-            r#"{"value":"","tll":3}"#,
+            r#"["aGk="]"#,
             r#"{"ttl":1}"#,
         ] {
             assert_eq!(
