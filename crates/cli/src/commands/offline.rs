@@ -20,12 +20,13 @@ use ringwood_admin::verify_reply;
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, unreadable};
-use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format, printable};
+use ringwood_cli_core::ui::{confirm, human};
 use ringwood_client::blocking::Wait as _;
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::offline::mark_lost_shards;
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
+use ringwood_service::runtime::Rebuild;
 use serde_json::{Value, json};
 
 use crate::config::encryption::KeyOption;
@@ -52,11 +53,17 @@ pub(crate) struct Verify {
 ///
 /// The node must be stopped. Corrupt files are moved to the subdirectory `lost`. For anti-entropy
 /// repair between replicas, see `cluster repair`.
+///
+/// A member of a cluster heals from its peers instead, so start it. For such a directory, the command
+/// asks for confirmation on a terminal and requires --yes otherwise.
 #[derive(Args, Debug)]
 pub(crate) struct Repair {
     /// Data directory to repair.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
+    /// Skip the confirmation prompt for a member of a cluster.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     key: KeyOption,
 }
@@ -220,6 +227,10 @@ impl Repair {
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let _owner = OwnerGuard::new(&self.data_dir);
         let options = options(&self.data_dir, &self.key, format)?;
+        if !self.yes && Rebuild::has_peers(&options) && !confirm_repair_of_member()? {
+            output::info(format, "nothing was changed");
+            return Ok(Outcome::Error);
+        }
         let mut report = ringwood_lsm::repair(&options)
             .with_context(|| format!("cannot repair {}", self.data_dir.display()))?;
         report
@@ -274,6 +285,16 @@ impl Repair {
              combine all remaining directories with `ringwood backup rescue`"
         )))
     }
+}
+
+/// Healing replaces only the damaged keys. After a repair with losses, none of the member's copies count.
+fn confirm_repair_of_member() -> Result<bool> {
+    let effect = "this directory belongs to a member of a cluster, which heals from its peers when \
+        you start it. If a repair loses any data, the whole node must be rebuilt instead";
+    confirm::ask(
+        &format!("{effect}. Repair it anyway?"),
+        &format!("{effect}; nothing was changed"),
+    )
 }
 
 fn describe_repair(report: &RepairReport, names: &UserKeys) -> Value {

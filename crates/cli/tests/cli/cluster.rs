@@ -533,16 +533,22 @@ fn member_refuses_a_repaired_directory_with_lost_entries() {
         let put = |name: &String| first.run(&["put", name, name]).code == 0;
         names.iter().all(put) && names.iter().all(|name| holders(&first, name).len() == 2)
     });
-    second.kill();
     let data = directory.path().join("n2");
+    wait_until("n2 has recorded its peer", || {
+        let record = std::fs::read(data.join("MEMBER")).unwrap_or_default();
+        String::from_utf8_lossy(&record).contains(&peers)
+    });
+    second.kill();
     let (log, place) = place_in_log(&data, "key/7");
     spoil(&log, place);
+    run(ringwood(&["repair"]).arg(&data)).assert_exit(2, "heals from its peers");
+    assert!(!data.join("lost").exists());
     let copy = directory.path().join("copy");
     run(Command::new("cp").arg("-r").args([&data, &copy])).assert_ok();
-    let repaired = run(ringwood(&["repair"]).arg(&copy));
+    let repaired = run(ringwood(&["repair", "--yes"]).arg(&copy));
     repaired.assert_exit(6, "n2 is in a cluster with n1");
     // The loss is recorded even if the report cannot be printed.
-    let unread = run(ringwood(&["repair"])
+    let unread = run(ringwood(&["repair", "--yes"])
         .arg(&data)
         .stdout(crate::closed::closed()));
     assert_eq!(unread.code, 141, "{unread:?}");

@@ -79,6 +79,13 @@ impl Rebuild {
         })
     }
 
+    /// Returns whether the directory records other members of its cluster. The store may be damaged.
+    #[must_use]
+    pub fn has_peers(engine: &Options) -> bool {
+        let membership = RecordFile::new(engine).load_membership();
+        membership.is_some_and(|one| !one.peers.is_empty())
+    }
+
     /// Keeps the addresses of the peers on disk, and reports stores that were set aside.
     ///
     /// If `is_enabled`, completes once the running node needs a rebuild and its cluster agrees.
