@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::cluster::{TIMEOUT, free_address, wait_until};
+use crate::cluster::{TIMEOUT, free_address, start_nodes, wait_until};
 use crate::support::{Ran, Server, must, ringwood, run, serve, wait_for};
 use serde_json::Value;
 
@@ -399,4 +399,39 @@ fn starting_node_answers_an_issued_token_with_loading_and_closes_the_connection(
     write!(client, "AUTH rwt_{:048}\r\n", 0).unwrap();
     let reply = std::io::read_to_string(client).unwrap();
     assert!(reply.starts_with("-LOADING"), "{reply}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn tokens_5_revocation_fails_until_every_member_has_confirmed_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = secret(directory.path(), "tokens", TOKEN);
+    let file = root.to_str().unwrap();
+    let [first, second] = start_nodes(directory.path(), "4", &["--token-file", file]);
+    let admin = |command: &str| {
+        let mut command = first.command(&Vec::from_iter(command.split(' ')));
+        run(command.env("RINGWOOD_TOKEN_FILE", file))
+    };
+    admin("namespace create shop").assert_ok();
+    issue(&first, &root, "tenant", "--role reader --namespace shop");
+    let token = issue(&first, &root, "app", "--role reader");
+    let whoami = || second.run(&["--token-file", token.to_str().unwrap(), "whoami"]);
+    wait_until("the second node has the token", || whoami().code == 0);
+
+    // The others cannot tell a frozen node from one that is cut off.
+    second.freeze();
+    for _ in 0..2 {
+        let revocation = admin("token revoke app");
+        revocation.assert_exit(
+            5,
+            "is revoked, but these nodes have not confirmed that: n1.",
+        );
+    }
+    admin("namespace drop shop --yes").assert_ok();
+    admin("token revoke tenant").assert_exit(5, "have not confirmed that: n1.");
+
+    second.resume();
+    wait_until("all nodes confirm", || admin("token revoke app").code == 0);
+    whoami().assert_exit(2, "UNAUTHORIZED");
+    wait_until("a typo is reported", || admin("token revoke ap").code == 3);
 }
