@@ -93,7 +93,8 @@ encryption:
   # A Secret whose entry `key` comes from `ringwood encryption create-key`. It switches on
   # encryption at rest. The chart never generates this key, because losing it loses the data.
   existingSecret: ""
-  # A Secret of the same form, whose key encrypts backups. Without it, backups are not encrypted.
+  # A Secret of the same form, whose key encrypts backups. Without it, encrypted nodes take backups
+  # only with --allow-plain.
   backupSecret: ""
 
 audit:
