@@ -105,6 +105,9 @@ def check_rendered_manifests_remove_only_decommissioned_pods(kubernetes: Kuberne
         [manifest] = documents(run(*TEMPLATE, name, CHART, IMAGE, *flags, *values))
         assert kubernetes.patch(release.path, manifest).is_success == is_accepted, pods
 
+    # The manifest still names two decommissioned pods. That permits the removal of no other pod.
+    assert "may hold data" in kubernetes.patch(release.path, {"spec": {"replicas": 1}}).text
+
 
 def check_scaling_beside_the_autoscaler(kubernetes: Kubernetes) -> None:
     release = Release(kubernetes, "ringwood-scaled", "--set=autoscaling.enabled=true")

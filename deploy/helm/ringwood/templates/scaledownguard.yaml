@@ -28,7 +28,9 @@ spec:
       expression: object.?spec.?replicas.orValue(0)
     # statefulset.yaml explains these annotations.
     - name: areDecommissioned
-      expression: variables.before <= int(object.metadata.?annotations[?'ringwood/scale-down-from'].orValue('0'))
+      expression: >-
+        variables.before <= int(object.metadata.?annotations[?'ringwood/scale-down-from'].orValue('0')) &&
+        variables.after >= int(object.metadata.?annotations[?'ringwood/scale-down-to'].orValue('0'))
     - name: isCurrent
       expression: >-
         object.metadata.?annotations[?'ringwood/scale-down-generation'].orValue('any')

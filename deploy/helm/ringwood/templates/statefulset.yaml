@@ -18,9 +18,10 @@ metadata:
   labels: {{- include "ringwood.labels" . | nindent 4 }}
   {{- if gt $scaleDownFrom $replicas }}
   annotations:
-    # The admission policy permits a reduction from this number of pods, because the pods beyond
+    # The admission policy permits a reduction between these numbers of pods, because the pods beyond
     # `replicas` have left the cluster.
     ringwood/scale-down-from: {{ quote $scaleDownFrom }}
+    ringwood/scale-down-to: {{ quote $replicas }}
     {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
     # The permission holds only for this generation. A later rollback to this revision may meet new
     # nodes with the same names.
