@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::Path;
-use std::str::FromStr;
 
 use anyhow::{Result, anyhow};
 use clap::builder::NonEmptyStringValueParser;
@@ -13,7 +12,7 @@ use ringwood_cli_core::client::{Client, ClientError, Reply};
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_cli_core::units::Seconds;
+use ringwood_cli_core::units::{Seconds, with_unit};
 use ringwood_client::blocking::Wait as _;
 use ringwood_service::tls::CertificateInfo;
 use serde::{Deserialize, Serialize};
@@ -48,8 +47,8 @@ pub(crate) enum Token {
 
 /// Create a token and print it once, or give a role to a client certificate.
 ///
-/// The token applies to all namespaces, unless --namespace is given on the command line.
-/// RINGWOOD_NAMESPACE has no effect here. Dropping a namespace revokes its tokens.
+/// The token applies to all namespaces, unless --namespace is given. If RINGWOOD_NAMESPACE is set, the
+/// command requires --namespace. Dropping a namespace revokes its tokens.
 #[derive(Args, Debug)]
 pub(crate) struct Create {
     /// Name of the token: 1 to 63 characters from a-z, 0-9, '.', '_' and '-'.
@@ -61,8 +60,8 @@ pub(crate) struct Create {
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     /// Lifetime of the token, such as 90d or 12h. By default it does not expire.
-    #[arg(long, value_name = "DURATION")]
-    expires: Option<Lifetime>,
+    #[arg(long, value_name = "DURATION", value_parser = with_unit::<Seconds>)]
+    expires: Option<Seconds>,
     /// Give the rights to the client certificates with this name, instead of creating a secret.
     /// `ringwood cert show FILE` prints the name, which is usually the common name.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
@@ -71,24 +70,6 @@ pub(crate) struct Create {
     /// `ringwood cert show`. The default is the CA in --tls-client-ca, if that file has only one.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     issuer: Option<String>,
-}
-
-/// The value of `--expires`.
-#[derive(Clone, Copy, Debug)]
-struct Lifetime {
-    seconds: u64,
-    /// A number without a unit means seconds, as in other options, but the user may have meant days.
-    has_unit: bool,
-}
-
-impl FromStr for Lifetime {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let Seconds(seconds) = text.parse()?;
-        let has_unit = text.contains(char::is_alphabetic);
-        Ok(Self { seconds, has_unit })
-    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -151,7 +132,7 @@ impl Create {
             prefix: self.prefix,
             certificate: self.certificate,
             issuer: issuer.transpose()?,
-            expires_in: self.expires.map(|lifetime| lifetime.seconds),
+            expires_in: self.expires.map(|Seconds(seconds)| seconds),
         };
         let created = client.admin().create_token(&body).with_json().wait()?;
         let printed = match format {
@@ -170,12 +151,6 @@ impl Create {
             )
         })?;
         confirm_creation(&created, format);
-        if let Some(Lifetime { seconds, .. }) = self.expires.filter(|one| !one.has_unit) {
-            let warning = format!(
-                "--expires has no unit, so the token expires in {seconds} seconds; write {seconds}d for days"
-            );
-            output::warn(format, &warning);
-        }
         Ok(())
     }
 }

@@ -267,12 +267,11 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
 }
 
 #[test]
-fn token_create_prints_only_the_secret_and_takes_only_a_typed_namespace() {
+fn token_create_prints_only_the_secret_and_takes_a_namespace() {
     let directory = tempfile::tempdir().unwrap();
     let (server, root) = guarded(directory.path());
     let as_holder = |file: &Path, line: &str| {
         let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
-        let command = command.env("RINGWOOD_NAMESPACE", "default");
         run(command.env("RINGWOOD_TOKEN_FILE", file))
     };
     for (name, options, namespace) in [
@@ -310,12 +309,13 @@ fn token_create_prints_only_the_secret_and_takes_only_a_typed_namespace() {
 }
 
 #[test]
-fn token_create_warns_of_an_open_node_and_of_a_lifetime_without_a_unit() {
+fn token_create_warns_of_an_open_node_and_refuses_a_lifetime_without_a_unit() {
     let (_directory, server) = Server::temporary();
-    let created = server.run(&["token", "create", "app", "--role=reader", "--expires=90"]);
+    let create = |expires| server.run(&["token", "create", "app", "--role=reader", expires]);
+    create("--expires=90").assert_exit(2, "needs a unit");
+    let created = create("--expires=90d");
     assert!(created.code == 0 && created.out.starts_with("rwt_"));
     created.assert_stderr("no --token-file");
-    created.assert_stderr("in 90 seconds");
 }
 
 /// Libraries reconnect after a closed connection, but an error reply ends a Celery worker.
