@@ -230,8 +230,12 @@ impl Session {
         command
             .args(words)
             .env("RINGWOOD_URL", self.target.url.join(","))
-            .env("RINGWOOD_NAMESPACE", &self.target.namespace)
             .env("RINGWOOD_OUTPUT", format);
+        // `use default` selects nothing, so that a command for all namespaces can run.
+        match self.target.namespace.as_str() {
+            ringwood_node::DEFAULT_NAMESPACE => command.env_remove("RINGWOOD_NAMESPACE"),
+            name => command.env("RINGWOOD_NAMESPACE", name),
+        };
         if self.target.client_cert.is_some() {
             command.env_remove(TOKEN_FILE);
         }

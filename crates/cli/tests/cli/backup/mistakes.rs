@@ -55,10 +55,9 @@ fn selected_namespace_stops_a_command_for_all_namespaces() {
     assert_eq!(site.run(&node, "get live").out, "data");
     in_staging("token create metrics --role monitor").assert_ok();
 
-    let lines =
-        "use staging\ntoken create a --role reader\nuse default\ntoken create b --role reader\n";
-    let session = node.run_with(&["repl"], lines.as_bytes());
-    session.assert_exit(2, "`use default`");
+    let at_prompt = |lines: &str| node.run_with(&["repl"], lines.as_bytes());
+    at_prompt("use staging\ntoken create a --role reader\n").assert_exit(2, "`use default`");
+    at_prompt("use staging\nuse default\ntoken create b --role reader\n").assert_ok();
     let tokens = get(&node, "/v1/tokens");
     let names = tokens["tokens"].as_array().unwrap().iter();
     assert_eq!(
@@ -156,6 +155,7 @@ fn empty_namespace_keeps_its_ttl_and_limits_in_a_restore() {
         );
     }
     let mut expected = policy("kept");
+    // The other fields come from the backup.
     expected["history_seconds"] = json!(3600);
 
     let restored = site.run(&node, "restore URL -n saved --as kept");
