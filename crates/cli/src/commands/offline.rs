@@ -528,6 +528,10 @@ impl Checkpoint {
                 })?;
                 shown.finish_and_clear();
                 db.close()?;
+                // The hard links have the modes of the original, which no server may have closed yet.
+                if let Some(warning) = crate::permissions::close_data_dir(&self.to) {
+                    output::warn(format, &warning);
+                }
             }
             Err(Error::Locked { .. }) => {
                 let server = server_of(&self.data_dir, target)?;
