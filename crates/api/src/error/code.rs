@@ -191,7 +191,7 @@ codes! {
     KeyFileInvalid 409 "KEY_FILE_INVALID" false "A key file cannot be used"
         "The node cannot read its `encryption_key_file` or `backup_key_file`, or the file does not consist of keys.";
     BackupKeyMismatch 409 "BACKUP_KEY_MISMATCH" false "The backup key does not fit"
-        "A node lacks the key of an encrypted backup, or has a backup key although the backup is not encrypted.";
+        "A node lacks the key of an encrypted backup, or has a backup key although the backup is not encrypted. Or a node is encrypted and has no backup key, and the request lacks `allow_plain`.";
     UpgradeRequired 409 "UPGRADE_REQUIRED" false "A node must be upgraded"
         "The operation needs a newer version of Ringwood on one of the nodes, or `ringwood cluster upgrade finish`.";
     KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"

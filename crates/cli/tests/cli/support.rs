@@ -26,6 +26,20 @@ pub(crate) fn binary() -> PathBuf {
     other.map_or_else(|| env!("CARGO_BIN_EXE_ringwood").into(), PathBuf::from)
 }
 
+/// Writes a script to `directory` that runs the shell commands `prelude`, and then becomes [`binary`].
+pub(crate) fn wrap_binary(directory: &Path, prelude: &str) -> PathBuf {
+    let script = directory.join("ringwood");
+    let text = format!(
+        "#!/bin/sh\n{prelude}\nexec '{}' \"$@\"\n",
+        binary().display()
+    );
+    // A child writes it, because a descriptor that another test's child inherits would keep it from starting.
+    let mut write = Command::new("sh");
+    write.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#]);
+    run(write.arg(&script).arg(text)).assert_ok();
+    script
+}
+
 /// Builds a `ringwood` command without the `RINGWOOD_*` and `OTEL_*` variables of this process.
 pub(crate) fn ringwood(arguments: &[&str]) -> Command {
     let mut command = without_settings(binary());

@@ -42,6 +42,8 @@
 mod hold;
 mod issuers;
 mod key_index;
+#[cfg(target_os = "linux")]
+mod plain_schedule;
 mod restores;
 
 use std::io::{self, Write};

@@ -6,20 +6,11 @@ use std::path::{Path, PathBuf};
 
 use walkdir::WalkDir;
 
-use crate::support::{Server, binary, must, ringwood, run, small_dev};
+use crate::support::{Server, must, ringwood, run, small_dev, without_settings, wrap_binary};
 
 /// Writes a script that runs the binary with an empty umask, and allows as large core dumps as it may.
 fn careless_binary(directory: &Path) -> PathBuf {
-    let (script, real) = (directory.join("ringwood"), binary());
-    let text = format!(
-        "#!/bin/sh\numask 0\nulimit -S -c $(ulimit -H -c)\nexec '{}' \"$@\"\n",
-        real.display()
-    );
-    // A child writes the script, because no process may hold it open for writing when it starts.
-    let mut write = std::process::Command::new("sh");
-    write.args(["-c", r#"printf %s "$1" > "$0" && chmod +x "$0""#]);
-    run(write.arg(&script).arg(text)).assert_ok();
-    script
+    wrap_binary(directory, "umask 0; ulimit -S -c $(ulimit -H -c)")
 }
 
 fn start_careless(script: &Path, data: &Path, flags: &[&str]) -> Server {
@@ -64,7 +55,7 @@ fn new_files_with_data_are_closed_to_other_users() {
     let node = start_careless(&script, &here.join("data"), &flags);
     let url = node.url.clone();
     let careless = |words: &str| {
-        let mut command = crate::support::without_settings(&script);
+        let mut command = without_settings(&script);
         command.current_dir(here).env("RINGWOOD_URL", &url);
         run(command.args(words.split(' '))).assert_ok();
     };
