@@ -25,6 +25,7 @@
 //!   The other is notified and stops, so it accepts that notice only from an authenticated peer.
 //! - `peers-6`: request numbers increase on a connection, and a repeated number closes it, so a
 //!   replayed write is never versioned twice. One-way messages and echoes may be repeated.
+//! - `peers-7`: two seconds after a node has removed a secret or a CA, it has no connection from before that.
 
 mod calls;
 mod client;
@@ -47,6 +48,7 @@ mod socket;
 #[cfg(test)]
 pub(crate) mod tests;
 mod version_floor;
+mod withdrawal;
 
 pub use client::Peers;
 pub use envelope::Envelope;

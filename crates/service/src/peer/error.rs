@@ -62,6 +62,9 @@ pub enum ConnectionError {
     /// Messages have waited through a pause of this process.
     #[error("this process was paused, so it dropped the messages that had waited meanwhile")]
     Paused,
+    /// This node no longer accepts a secret or a CA that it accepted at the handshake.
+    #[error("a peer secret or a CA was removed, so the peer must authenticate again")]
+    CredentialRemoved,
     /// A request number was not greater than the previous one.
     #[error("the peer repeated a request number")]
     Replayed,

@@ -23,6 +23,7 @@ use super::error::ConnectionError;
 use super::keepalive::Keepalive;
 use super::queue_memory::{Permit, QueueMemory};
 use super::reachability::{Outage, Reachability};
+use super::withdrawal::Withdrawal;
 use super::{IDLE_TIMEOUT, PeerConfig, WRITE_LEN};
 use crate::threads::movable;
 
@@ -188,13 +189,16 @@ impl LinkTask {
             let mut first = Some(first);
             self.wanted_at = Instant::now();
             let mut pause = BACKOFF_MIN;
+            let mut withdrawal = Withdrawal::from_now(&self.config);
             let mut dialled = self.dial().await;
             let mut last_logged = None;
             loop {
                 let why = match dialled {
                     Ok(connection) => {
                         (pause, last_logged) = (BACKOFF_MIN, None);
-                        let why = self.run_connection(connection, first.take()).await;
+                        let why = self
+                            .run_connection(connection, first.take(), withdrawal)
+                            .await;
                         self.wanted_at = Instant::now();
                         why
                     }
@@ -227,6 +231,7 @@ impl LinkTask {
                 if self.wanted_at.elapsed() > IDLE_TIMEOUT {
                     break;
                 }
+                withdrawal = Withdrawal::from_now(&self.config);
                 dialled = self.reconnect(pause, &mut first).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
@@ -276,6 +281,7 @@ impl LinkTask {
         &mut self,
         connection: Connection,
         first: Option<Outgoing>,
+        mut withdrawal: Withdrawal,
     ) -> ConnectionError {
         let Connection {
             mut incoming,
@@ -291,6 +297,7 @@ impl LinkTask {
         tokio::select! {
             why = receive_responses(&mut incoming, peer.version, &self.calls) => why,
             why = send(&mut write, first, &mut self.outgoing, &self.calls, keepalive) => why,
+            why = withdrawal.due() => why,
         }
     }
 }

@@ -34,6 +34,7 @@ use super::inline::InlineSlot;
 use super::responses::{
     PendingResponse, empty_response, not_understood, reserve_response, response, send_responses,
 };
+use super::withdrawal::Withdrawal;
 use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, cost, socket};
 use crate::network::AllowList;
 use crate::telemetry::LogLimiter;
@@ -251,6 +252,7 @@ async fn serve_connection<O: RpcHandler>(
     handler: &Arc<O>,
     generations: &Generations,
 ) -> ConnectionError {
+    let mut withdrawal = Withdrawal::from_now(config);
     let handshake = Handshake::accept(config.local(), config.challenge());
     let admit = |peer: &Identity| {
         if let Some(node) = member(peer) {
@@ -302,6 +304,7 @@ async fn serve_connection<O: RpcHandler>(
         never = unconstrained(inline.drive()) => never,
         why = unconstrained(send_responses(&mut write, &inline, pending)) => why,
         why = watch_idle(&received) => why,
+        why = withdrawal.due() => why,
     };
     handler.handle_disconnect(node);
     why

@@ -21,6 +21,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
@@ -78,6 +79,7 @@ struct Inner {
     port: Port,
     name: NodeName,
     current: ArcSwap<Current>,
+    removals: watch::Sender<()>,
 }
 
 /// Everything that follows from one version of the files.
@@ -86,6 +88,8 @@ struct Current {
     outgoing: Arc<ClientConfig>,
     expires_at: u64,
     ca_expires_at: u64,
+    /// The fingerprints of the trusted keys.
+    cas: Vec<String>,
 }
 
 impl PeerTls {
@@ -99,6 +103,7 @@ impl PeerTls {
             port: Port::new(mode),
             current: ArcSwap::from_pointee(Current::load(files, &name)?),
             name,
+            removals: watch::Sender::new(()),
         })))
     }
 
@@ -150,6 +155,11 @@ impl PeerTls {
         Some(self.0.current.load().expires_at).filter(|&at| at < now)
     }
 
+    /// Returns a channel that changes with each later removal of a CA.
+    pub(crate) fn removals(&self) -> watch::Receiver<()> {
+        self.0.removals.subscribe()
+    }
+
     pub(super) fn port(&self) -> &Port {
         &self.0.port
     }
@@ -164,8 +174,11 @@ impl PeerTls {
 impl Reloadable for PeerTls {
     fn replace(&self, files: &PemFiles) -> Result<(), InvalidPem> {
         // INVARIANT tls-3
-        let current = Current::load(files, &self.0.name)?;
-        self.0.current.store(Arc::new(current));
+        let current = Arc::new(Current::load(files, &self.0.name)?);
+        let previous = self.0.current.swap(Arc::clone(&current));
+        if previous.cas.iter().any(|ca| !current.cas.contains(ca)) {
+            self.0.removals.send_replace(());
+        }
         Ok(())
     }
 
@@ -191,6 +204,7 @@ impl Current {
             outgoing: Arc::new(outgoing),
             expires_at: identity.expires_at(),
             ca_expires_at: ca_expires_at.unwrap_or(identity.expires_at()),
+            cas: cas.infos.iter().map(|ca| ca.fingerprint.clone()).collect(),
         })
     }
 }

@@ -24,7 +24,7 @@ fn files_for(ca: &Authority, hosts: &[&str], validity: Validity) -> PemFiles {
     PemFiles::from(ca.issue("test", &hosts, validity).unwrap()).with_ca(ca.own().cert.clone())
 }
 
-fn node_files(ca: &Authority) -> PemFiles {
+pub(crate) fn node_files(ca: &Authority) -> PemFiles {
     files_for(ca, &[NodeName::DEFAULT], Validity::from_now(DAY))
 }
 

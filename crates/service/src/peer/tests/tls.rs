@@ -2,8 +2,9 @@
 
 use super::messages::established;
 use super::*;
-use crate::tls::tests::{authority, node};
-use crate::tls::{Mode, PeerTls};
+use crate::peer::PeerSecret;
+use crate::tls::tests::{authority, node, node_files};
+use crate::tls::{Mode, PeerTls, Reloadable};
 
 fn with_tls(node: u64, tls: Option<PeerTls>) -> PeerConfig {
     PeerConfig {
@@ -88,4 +89,45 @@ async fn peers_3_stalled_tls_handshake_is_closed() {
         stalled.write_all(start).await.unwrap();
         assert!(stalled.read_u8().await.is_err());
     }
+}
+
+/// Connects two nodes, calls `remove`, and waits until requests fail.
+async fn assert_removal_disconnects(
+    dialler: PeerConfig,
+    server: PeerConfig,
+    remove: impl FnOnce(),
+) {
+    let listener = PeerListener::bind(([127, 0, 0, 1], 0).into()).await;
+    let listener = listener.unwrap();
+    let peers = peers_of(dialler, listener.address().unwrap());
+    tokio::spawn(listener.serve(server, Arc::new(Echoing::default())));
+    until_answered(&peers).await;
+    remove();
+    let deadline = within(20);
+    while peers.call(SERVER, &read("k"), within(20)).await.is_ok() {
+        assert!(Instant::now() < deadline, "the connection stays open");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn peers_7_removal_of_a_secret_or_a_ca_ends_the_connections_in_both_directions() {
+    let by_secret = async |side: usize| {
+        let secrets = [(); 2].map(|()| PeerSecret::new(b"0123456789abcdef").unwrap());
+        let [dialler, server] = [(0, 1), (1, 2)].map(|(index, id)| PeerConfig {
+            secret: Some(secrets[index].clone()),
+            ..config(id, 7, None)
+        });
+        let next = PeerSecret::new(b"fedcba9876543210").unwrap();
+        assert_removal_disconnects(dialler, server, || secrets[side].replace(&next)).await;
+    };
+    let by_ca = async |side: usize| {
+        let ca = authority();
+        let both = [(); 2].map(|()| node(&ca, Mode::Required));
+        let dialler = with_tls(1, Some(both[0].clone()));
+        let server = with_tls(2, Some(both[1].clone()));
+        let remove = || both[side].replace(&node_files(&authority())).unwrap();
+        assert_removal_disconnects(dialler, server, remove).await;
+    };
+    tokio::join!(by_secret(0), by_secret(1), by_ca(0), by_ca(1));
 }
