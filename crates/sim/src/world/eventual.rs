@@ -180,7 +180,8 @@ impl Eventual {
             .filter(|(_, one)| !one.is_spare)
             .map(|(at, _)| at)
             .collect();
-        let at = match sim.mix.isolates_holder() && kind == Kind::Put && kept.is_none() {
+        let has_holder = sim.mix.isolates_holder() && members.contains(&(sim.mix.members - 1));
+        let at = match has_holder && kind == Kind::Put && kept.is_none() {
             true => sim.mix.members - 1,
             false => *sim.random.pick(&members),
         };
