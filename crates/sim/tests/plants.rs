@@ -328,6 +328,16 @@ fn bugs_in_long_leases_are_detected() {
 #[ignore = "slow"]
 fn bugs_in_renewals_are_detected() {
     let cases: &[Case<_>] = &[
+        (Strong::SealedLeaderServes, ANY, 30, 4),
+        (Strong::UnsealedCopyFounds, ANY, 30, 7),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
+#[ignore = "slow"]
+fn bugs_in_renewals_are_detected() {
+    let cases: &[Case<_>] = &[
         (Strong::SealedLeaderServes, ANY, 30, 0),
         (Strong::UnsealedCopyFounds, ANY, 30, 0),
     ];

@@ -121,7 +121,7 @@ codes! {
     NamespaceExists 409 "NAMESPACE_EXISTS" false "Namespace already exists"
         "A namespace with this name already exists.";
     NamespacesExhausted 409 "NAMESPACES_EXHAUSTED" false "Namespace limit reached"
-        "No more namespaces can be created.";
+        "No more namespaces or shards can be created, the trash is full, or a name was reused too often.";
     NamespaceProtected 409 "NAMESPACE_PROTECTED" false "Namespace is protected"
         "A namespace with the policy `protected` cannot be dropped, flushed, overwritten by a restore, or given a weaker policy or fewer replicas. The default namespace can never be dropped.";
     TokenExists 409 "TOKEN_EXISTS" false "Token already exists"

@@ -87,7 +87,11 @@ impl GenerationFloors {
         let Some(floor) = self.get(name) else {
             return Ok(Generation::FIRST);
         };
-        let next = floor.after(0).filter(|&next| next <= REUSE_MAX);
+        // A recovery can take the common floor beyond the limit, and some name must stay usable.
+        let is_listed = self.find(name).is_some();
+        let next = floor
+            .after(0)
+            .filter(|&next| !is_listed || next <= REUSE_MAX);
         next.ok_or(Refused::NameExhausted)
     }
 

@@ -221,4 +221,9 @@ fn floors_1_bounded_list_lowers_no_floor_and_spares_the_last_generations() {
     }
     assert_eq!(floors.first_unused("new"), Ok(Generation::new(1)));
     assert_eq!(floors.first_unused("busy"), Err(Refused::NameExhausted));
+
+    let topology = Cluster::new(1).topology.with_floors(&floors);
+    let recovered = topology.survived_by(node(1), ClusterId::new(9), 1, 16);
+    let unused = recovered.unwrap().floors().first_unused("new");
+    assert_eq!(unused, Ok(Generation::new(30_017)));
 }

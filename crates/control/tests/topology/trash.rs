@@ -98,7 +98,7 @@ fn register_has_a_stable_format() {
 fn trash_3_full_trash_refuses_a_drop_and_deletes_nothing() {
     let mut cluster = Cluster::new(1);
     cluster.must(set_period(1));
-    let shards = |round| u16::from(round % 16 == 0);
+    let shards = |round: usize| u16::from(round.is_multiple_of(16));
     let rounds = 0..Trash::ENTRIES_MAX;
     let dropped = Vec::from_iter(rounds.map(|round| create_and_drop(&mut cluster, shards(round))));
     let last = cluster.must(create("last", 0)).namespace.unwrap();

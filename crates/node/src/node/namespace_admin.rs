@@ -250,6 +250,7 @@ impl NamespaceAdmin<'_> {
     }
 
     /// Returns whether this standalone node keeps generation floors, and counts the shards in its trash.
+    /// Both features need the same protocol.
     fn is_upgraded(self) -> bool {
         self.shared.upgrade_hold.protocol() >= Feature::GenerationFloors.protocol()
     }
