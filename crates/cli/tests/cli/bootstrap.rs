@@ -4,6 +4,7 @@ mod default_mode;
 mod first_node;
 mod partitions;
 mod roles;
+mod successor;
 
 use std::fs;
 use std::path::{Path, PathBuf};

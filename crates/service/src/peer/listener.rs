@@ -130,6 +130,12 @@ pub trait RpcHandler: Send + Sync + 'static {
         None
     }
 
+    /// Like [`Self::handle_request`], for the [`Kind::AddressRequest`] of a starting member. Must not block.
+    fn handle_address_request(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let _ = payload;
+        None
+    }
+
     /// Returns the number of partitions, if this node is a cluster member.
     fn partitions(&self) -> Option<PartitionCount> {
         None
@@ -336,6 +342,7 @@ async fn serve_join<O: RpcHandler>(
         Kind::RebuildRequest if is_request => handler.handle_rebuild_request(payload).await,
         Kind::BootstrapPoll if is_request => handler.handle_bootstrap_poll(&payload),
         Kind::DemandsRequest if is_request => handler.demands().map(|report| report.to_vec()),
+        Kind::AddressRequest if is_request => handler.handle_address_request(&payload),
         Kind::AskPartitions if is_request => handler.partitions().map(|count| count.to_vec()),
         _ => return Err(ConnectionError::Unexpected(kind)),
     };

@@ -121,6 +121,10 @@ impl<H: RpcHandler> RpcHandler for Relay<H> {
         self.inner.handle_disconnect(from);
     }
 
+    fn handle_address_request(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        self.inner.handle_address_request(payload)
+    }
+
     async fn handle_rebuild_request(&self, payload: Vec<u8>) -> Option<Vec<u8>> {
         self.inner.handle_rebuild_request(payload).await
     }

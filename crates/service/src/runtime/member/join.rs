@@ -7,7 +7,8 @@
 //!
 //! `discovery` runs the bootstrap election and sends the join request. It reaches other nodes
 //! through `seeds`, and keeps its progress in `record_file`. `rebuild` lets a member with a
-//! damaged store start again as an empty node.
+//! damaged store start again as an empty node. `successor` keeps the old directory of a rebuilt node
+//! from starting.
 
 mod config;
 mod demands;
@@ -16,6 +17,7 @@ mod error;
 mod rebuild;
 mod record_file;
 mod seeds;
+mod successor;
 
 use std::io;
 use std::net::SocketAddr;
@@ -59,6 +61,7 @@ use crate::tls::PeerTls;
 pub use config::MemberConfig;
 pub use error::JoinError;
 pub use rebuild::Rebuild;
+pub(super) use successor::answer_address_request;
 
 use discovery::Discovery;
 use record_file::{Progress, RecordFile};
@@ -288,6 +291,7 @@ impl Joining {
                 return Err(JoinError::Copied(address));
             }
         }
+        successor::check(&cluster, self.peer_config(None, None, 1)).await?;
         let config = self.peer_config(
             cluster.cluster_id(),
             Some(cluster.id()),

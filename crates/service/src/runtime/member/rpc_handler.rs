@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Member;
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
+use super::join::answer_address_request;
 use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::catch_up::{CatchUpReport, CatchUpRequest};
@@ -307,6 +308,10 @@ impl RpcHandler for MemberRpcHandler {
 
     fn partitions(&self) -> Option<PartitionCount> {
         Some(self.node.identity().ring.partitions())
+    }
+
+    fn handle_address_request(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        answer_address_request(&self.node, self.peers.cluster(), payload)
     }
 
     async fn handle_rebuild_request(&self, payload: Vec<u8>) -> Option<Vec<u8>> {

@@ -64,6 +64,12 @@ pub enum JoinError {
          directory; to move that node here, stop it first and copy its directory again"
     )]
     Copied(String),
+    /// The node was rebuilt or moved, and its successor is running at the given address.
+    #[error(
+        "this data directory is outdated: its node now runs at {0} with another directory. Disable \
+         the service on this machine, or add a new node with an empty directory and another name"
+    )]
+    Succeeded(String),
     /// The handshake with a member failed, and a retry would fail too.
     #[error("the handshake with {address} failed")]
     Handshake {
