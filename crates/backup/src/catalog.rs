@@ -27,6 +27,9 @@ use crate::store::{self, Store};
 
 pub use entry::{Entry, Marks, State};
 
+/// How far the start of a base may lie ahead of the clock: an hour, the largest jump that a node trusts by default.
+const BASE_LEAD_MS_MAX: u64 = 3_600_000;
+
 /// The number of backups among which the latest one, and the base of a new one, are sought.
 const RECENT: usize = 64;
 
@@ -316,7 +319,11 @@ pub async fn begin_with(
         Some(at) => Some((earlier.swap_remove(at), point.cloned())),
         None => earlier.pop().map(|base| (base, None)),
     };
-    if let Some((base, point)) = base.filter(|(base, _)| !base.marks.is_damaged) {
+    // A backup from a clock that was far ahead lacks the keys that had expired only by that clock. They
+    // have not changed since, so no backup on top of it would add them.
+    let is_ahead = |base: &Plan| base.started_at > now.saturating_add(BASE_LEAD_MS_MAX);
+    let is_usable = |base: &Entry| !base.marks.is_damaged && !base.plan().is_some_and(is_ahead);
+    if let Some((base, point)) = base.filter(|(base, _)| is_usable(base)) {
         let (_, base) = base.into_complete()?;
         plan.is_base_foreign = how.is_own.is_some_and(|is_own| !is_own(&base.origin));
         (plan.base, plan.base_point, plan.base_parts) = (Some(base.id), point, base.parts);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ringwood_env::{Clock, DiskLock, UnixMillis};
+use ringwood_env::{DiskLock, UnixMillis};
 
 use crate::admin::checkpoint;
 use crate::admin::verify::VerifyReport;
@@ -39,6 +39,7 @@ use crate::statistics::{CheckpointProgress, Statistics};
 use crate::store::Store;
 use crate::store::jobs::Job;
 use crate::store::keyspaces::OpenKeyspace;
+use crate::time::clock::StoreClock;
 use crate::util::locks::lock;
 use crate::write::key_locks::KeyLocks;
 use crate::write::ticket::Ticket;
@@ -495,17 +496,25 @@ impl Db {
     ///
     /// It follows the wall clock but never goes back, and it ignores large forward jumps (see
     /// [`Options::clock_leap_max`]). After a restart it is not earlier than any durable write, nor
-    /// than any expiry that was reported to a reader.
+    /// than any expiry that was reported to a reader. These promises do not cover an
+    /// [unconfirmed](crate::ExpiryFilter::needs_confirmed_time) time.
     #[must_use]
     pub fn now(&self) -> UnixMillis {
-        self.inner.store.clock.wall()
+        self.inner.store.clock.present()
+    }
+
+    /// Returns a handle to the store's clock.
+    #[must_use]
+    pub fn clock(&self) -> StoreClock {
+        StoreClock(Arc::clone(&self.inner.store.clock))
     }
 
     /// Confirms that `wall`, a current reading of the system clock, is correct.
     ///
     /// The store follows the clock from this reading on, however far it has jumped. Keys that
     /// expire as a result are gone permanently, so confirm a reading only if an independent source
-    /// agrees with it.
+    /// agrees with it. While the time is [unconfirmed](StoreClock::unconfirmed), an earlier `wall`
+    /// confirms only a part of the lead.
     pub fn confirm_clock(&self, wall: UnixMillis) {
         self.inner.store.clock.confirm(wall);
     }

@@ -142,6 +142,7 @@ pub use statistics::{
 pub use store::history::ChangePosition;
 pub use store::jobs::Job;
 pub use store::rotation::{EncryptionStatus, RewriteProgress};
+pub use time::clock::StoreClock;
 pub use write::ticket::Ticket;
 
 // The names of these types before 0.3.0.

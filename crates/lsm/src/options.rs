@@ -257,6 +257,20 @@ pub trait ExpiryFilter: Debug + Send + Sync {
     fn keeps_values(&self) -> bool {
         false
     }
+
+    /// Returns whether the store must not trust a clock that is far ahead when it opens. This
+    /// applies to the whole store if any of [`Options::expiry_filters`] returns `true`.
+    ///
+    /// If the clock is more than [`Options::clock_leap_max`] ahead of the last write, the time is
+    /// then *unconfirmed*. [`Db::now`](crate::Db::now) and reads follow the clock, but the store does
+    /// not record that time. It removes no earlier entry that has expired only by that time, and
+    /// such entries are visible again once the clock is corrected. The program must eventually call
+    /// [`Db::confirm_clock`](crate::Db::confirm_clock), or their space stays in use.
+    ///
+    /// Default: `false`.
+    fn needs_confirmed_time(&self) -> bool {
+        false
+    }
 }
 
 /// Options for key-value separation: large values are stored in *value logs*, and tables hold only

@@ -24,7 +24,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use ringwood_env::{Clock, UnixMillis};
+use ringwood_env::UnixMillis;
 
 pub use self::changes::Changes;
 use self::selection::Selection;
@@ -473,7 +473,7 @@ impl Store {
                     return Ok(None);
                 };
                 if !options.show_expired
-                    && self.has_expired(deadline, self.clock.wall(), options.tier)?
+                    && self.has_expired(deadline, self.clock.read_time(), options.tier)?
                 {
                     return Ok(None);
                 }
@@ -501,7 +501,7 @@ impl Store {
         }
     }
 
-    /// Whether `deadline` has passed at `now`. A result of `true` is permanent.
+    /// Whether `deadline` has passed at `now`. A result of `true` is permanent if the time is confirmed.
     pub(crate) fn has_expired(
         &self,
         deadline: UnixMillis,
@@ -514,12 +514,16 @@ impl Store {
 
 impl Deadlines for Store {
     fn now(&self) -> UnixMillis {
-        self.clock.wall()
+        self.clock.read_time()
     }
 
     fn has_passed(&self, deadline: UnixMillis, tier: ReadTier) -> Result<bool> {
         // INVARIANT expiry-1. A read-only store cannot make any promise about the next open.
         if self.expiry.is_persisted(deadline) || self.options.read_only {
+            return Ok(true);
+        }
+        // INVARIANT store-clock-3.
+        if self.clock.hides(deadline) {
             return Ok(true);
         }
         // INVARIANT expiry-2. After a failure, no worker will persist the bound either.

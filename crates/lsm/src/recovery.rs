@@ -81,7 +81,7 @@ pub struct OpenReport {
     /// is none. The store's clock does not start earlier.
     pub known_time: UnixMillis,
     /// The idle gap between the last recorded time and the system clock, if it exceeds 30 days;
-    /// otherwise zero. Such a gap suggests a wrong clock, but the store trusts the clock.
+    /// otherwise zero. Such a gap suggests a wrong clock.
     pub silence: Duration,
     /// The last change found on disk. No successful synced write has a higher number, unless this
     /// directory is an older copy.
@@ -171,11 +171,10 @@ fn open_locked(
     let (mut manifest, created) = open_manifest(&disk, &options, &mut unlocked)?;
     let state = manifest.state().clone();
     check_manifest_is_latest(&*disk, &options, &state)?;
-    let clock = Arc::new(ForwardClock::new(
-        Arc::clone(&options.clock),
-        0,
-        options.clock_leap_max,
-    ));
+    let needs_confirmation =
+        (options.expiry_filters.values()).any(|one| one.needs_confirmed_time());
+    let clock = ForwardClock::new(Arc::clone(&options.clock), 0, options.clock_leap_max);
+    let clock = Arc::new(clock.needing_confirmation(needs_confirmation));
     let cache = BlockCache::capped(
         options.memory_budget,
         options.cache_len_max.unwrap_or(usize::MAX),
@@ -236,7 +235,7 @@ fn open_locked(
     if is_long_silence(wall, report.known_time) {
         report.silence = Duration::from_millis(wall - report.known_time);
     }
-    let time_is_suspect = !report.silence.is_zero();
+    let time_is_suspect = !report.silence.is_zero() && !needs_confirmation;
     let expired_until = if time_is_suspect {
         report.known_time
     } else {
@@ -326,6 +325,7 @@ fn open_locked(
         options,
         disk,
         clock,
+        first_change: next_seq,
     });
     if store.options.read_only {
         return Ok((store, report));
@@ -436,7 +436,7 @@ fn warn_of_time(options: &Options, known: UnixMillis) {
         tracing::warn!(
             days = days(wall - known),
             "the system clock is far ahead of the store's last write, and keys will expire \
-             according to it; if the clock is wrong, stop now and correct it"
+             according to it; if the clock is wrong, correct it now"
         );
     }
     if u128::from(known.saturating_sub(wall)) > options.clock_leap_max.as_millis() {

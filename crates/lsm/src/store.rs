@@ -63,6 +63,8 @@ pub(crate) struct Store {
     /// All I/O goes through this disk. After the first failed write or sync it rejects all changes.
     pub(crate) disk: Arc<LatchedDisk>,
     pub(crate) clock: Arc<ForwardClock>,
+    /// The number of the first change since the store was opened.
+    pub(crate) first_change: SeqNo,
     pub(crate) commit: CommitQueue,
     pub(crate) log: Log,
     pub(crate) contents: Contents,

@@ -30,6 +30,10 @@ pub enum Plant {
     ExtensionRewritesValue,
     /// Row 83: only their dots order the extensions of one value.
     ExtensionsUnranked,
+    /// A node whose clock is behind hides expired values only by its own time.
+    SlowClockServesExpired,
+    /// After `reset-clock`, a node accepts intents although other nodes rely on its earlier promise.
+    WithdrawnFenceIgnored,
     /// Row 17: compaction drops expired values.
     ExpiredDropped,
     /// Row 54: a replica applies an increment that was addressed to another incarnation.

@@ -174,9 +174,10 @@ pub(crate) struct NodeInner {
 impl Node {
     /// Returns the time to pass to [`Node::execute`].
     ///
-    /// This time does not follow the system clock backwards, so expired values stay expired. There
-    /// is one exception (`clocks-2`): once a majority of the peers report an earlier time, the node
-    /// uses theirs. Values that had expired only on this node then become visible again.
+    /// This time does not follow the system clock backwards, so expired values stay expired. However,
+    /// once a majority of the peers report an earlier time (`clocks-2`), the node
+    /// uses theirs. Values that had expired only on this node then become visible again. So do the
+    /// values that an [unconfirmed](MajorityTime::confirmed) time has hidden, if the clock is corrected.
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         let store = &self.shared.store;
@@ -190,8 +191,8 @@ impl Node {
         store.majority.time(store.db().now())
     }
 
-    /// Returns the time up to which reads of eventual namespaces treat values as expired. It is this
-    /// node's time, unless the peers show that no majority has reached that time.
+    /// Returns the time up to which reads of eventual namespaces treat values as expired. It is the
+    /// time that a majority has reached, or this node's time while no peer has reported its own.
     #[must_use]
     pub fn expiry_time(&self) -> UnixMillis {
         let store = &self.shared.store;
@@ -250,7 +251,6 @@ impl Node {
     }
 
     /// Returns how far this node's clock is behind most peers, according to their last reports.
-    /// Values that have expired on the peers stay visible here for that long.
     #[must_use]
     pub fn clock_lag(&self) -> Duration {
         self.shared.store.peer_time().lag(Hlc::at(self.now()))

@@ -52,6 +52,7 @@ mod versioning;
 pub(crate) use clock_skew::PeerClockOffset;
 pub(crate) use clock_skew::majority::MajorityClock;
 pub use clock_skew::majority::MajorityTime;
+pub(crate) use clock_skew::probation::end_probation;
 pub use entry::{Entry, ReplicaAcks};
 pub(crate) use expiry::{FixedExpiry, IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
 pub(crate) use export::{

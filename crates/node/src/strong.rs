@@ -148,6 +148,7 @@ impl Strong {
         Now {
             wall: time.reached,
             uncertainty_ms: time.latest - time.reached,
+            presumed_ms: time.reached - time.confirmed,
             monotonic,
         }
     }

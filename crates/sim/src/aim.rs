@@ -85,6 +85,12 @@ impl Plant {
                 // In half of the runs, the cut outlasts the permanent failure threshold.
                 mix.given_up_after = seed % 2 * 20 * SECOND;
             }
+            Self::Node(NodePlant::SlowClockServesExpired) => {
+                mix = mix.without_faults();
+                (mix.aim, mix.leap_every, mix.ttl) = (Some(Aim::OneWrongClock), 3 * SECOND, 1.0);
+                (mix.members, mix.keys, mix.clients, mix.drop) = (3, 64, 3, 0.0);
+                (mix.brief_max, mix.faults_for) = (20 * SECOND, 20 * SECOND);
+            }
             Self::Node(NodePlant::IntentBelowFloorMinted) => {
                 mix = with_holder(mix, Aim::HolderRolledBack);
             }

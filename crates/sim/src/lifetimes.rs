@@ -13,6 +13,10 @@ use crate::queue::{MILLI, Moment, SECOND};
 /// How far a store's time may jump ahead at a restart to keep expired values expired (`expiry-1`).
 const AHEAD_AFTER_START: Moment = 5 * SECOND;
 
+/// How far a node with a wrong clock may be off: the skew limit of 500 ms, and as much for the round trip
+/// in which it has sampled its peers.
+const WRONG_CLOCK_ERROR: Moment = SECOND;
+
 /// The longest TTL of a counter. A run has many windows of this length.
 pub(crate) const WINDOW_SECONDS_MAX: u64 = 3;
 
@@ -34,6 +38,8 @@ pub(crate) struct Lifetimes {
     /// When a clock first jumped. After that no expiry time is guaranteed, because most clocks may
     /// be wrong or too few peers may be reachable.
     pub(crate) first_leap: Option<Moment>,
+    /// Whether one clock has jumped while all others stay right. Its node must use their time.
+    pub(crate) has_wrong_clock: bool,
 }
 
 impl Lifetimes {
@@ -62,10 +68,11 @@ impl Lifetimes {
     /// The largest possible difference between two nodes' times up to `now`, including their
     /// rounding to milliseconds.
     pub(crate) fn doubt(&self, now: Moment) -> Moment {
+        let skew = self.skew + MILLI + Moment::from(self.has_wrong_clock) * WRONG_CLOCK_ERROR;
         match (self.first_leap, self.first_restart) {
             (Some(leap), _) if leap <= now => Moment::MAX,
-            (_, Some(restart)) if restart <= now => self.skew + MILLI + AHEAD_AFTER_START,
-            _ => self.skew + MILLI,
+            (_, Some(restart)) if restart <= now => skew + AHEAD_AFTER_START,
+            _ => skew,
         }
     }
 }

@@ -211,6 +211,8 @@ pub enum Aim {
     LeftoverCleanedUp,
     /// Between two pages of a stream, its destination receives late copies of old writes, or loses power.
     StreamDisturbed,
+    /// Only the first node's clock jumps, far and in both directions. Keys must still expire on time.
+    OneWrongClock,
 }
 
 /// The series of recovery points of a run.

@@ -57,6 +57,7 @@ fn bugs_in_nodes_are_detected() {
         (Node::HeldIntentNotReported, ANY, 200, 5),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
         (Node::IntentBelowFloorMinted, ANY, 200, 5),
+        (Node::SlowClockServesExpired, &[19], 30, 0),
         (Node::IntentFloorNotReported, ANY, 200, 1),
     ];
     assert_detected(Plant::Node, cases);

@@ -67,6 +67,9 @@ pub struct Now {
     pub wall: UnixMillis,
     /// How much later than `wall` the true time may be. It is 0 while a majority of the clocks agree.
     pub uncertainty_ms: u64,
+    /// How much of `wall` rests only on the clock of a single node that has started far ahead of its
+    /// last write. Keys that expire in that span are hidden, but not deleted. It is usually 0.
+    pub presumed_ms: u64,
     /// Drives timeouts and the timers of leases.
     pub monotonic: Time,
 }
@@ -75,6 +78,11 @@ impl Now {
     /// Returns whether no other node has reported its time yet, so that only the local clock is known.
     pub(crate) const fn is_unconfirmed(self) -> bool {
         self.wall == 0 && self.uncertainty_ms > 0
+    }
+
+    /// Returns the time up to which data from an earlier run may be deleted.
+    pub(crate) const fn confirmed(self) -> UnixMillis {
+        self.wall.saturating_sub(self.presumed_ms)
     }
 
     /// Returns the latest time that may be the true one. A period that starts here cannot end early.

@@ -29,7 +29,8 @@
 //!   its uncommitted entries when it is deposed.
 //! - `shard-3`: every write, expiry and fresh read respects the locks of prepared transactions.
 //! - `shard-4`: a key or a lease exists until an entry deletes it. No replica hides one by its own
-//!   clock, so an expiry that a client has seen is never undone.
+//!   clock, so an expiry that a client has seen is never undone. The one exception is a node without
+//!   peers whose time is unconfirmed (`draft/hidden`).
 //! - `shard-5`: replicas with the same applied revision have the same state, except for the keys of a
 //!   shard that a load has locked.
 //! - `shard-6`: the elements of a collection exist only while exactly one head names its id, and no

@@ -315,7 +315,7 @@ impl PhaseRunner<'_> {
         let backend = &*self.runtime.backend;
         let (mut retention, now) = (
             self.ledger.retention(self.job),
-            backend.node.majority_time().reached,
+            backend.node.majority_time().confirmed,
         );
         let kept = self
             .ledger

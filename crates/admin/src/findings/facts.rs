@@ -12,7 +12,7 @@ const METRICS: &[&str] = &[
     "ringwood_audit_log_refusing",
     "ringwood_clock_behind_milliseconds",
     "ringwood_clock_held_back_milliseconds",
-    "ringwood_clock_silence_milliseconds",
+    "ringwood_clock_unconfirmed_seconds",
     "ringwood_cluster_clock_ahead_milliseconds",
     "ringwood_cluster_clock_behind_milliseconds",
     "ringwood_damage_recent",

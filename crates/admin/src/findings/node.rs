@@ -101,22 +101,17 @@ fn clock_ahead(now: &Facts<'_>) -> Option<Finding> {
     })
 }
 
-/// Reports a long gap before the start, which the store accepted as real elapsed time. The finding
-/// lasts a week, long enough for an operator to see it.
+/// Reports an unconfirmed downtime of more than 30 days. A shorter one is common, and rarely wrong.
 fn long_gap(now: &Facts<'_>) -> Option<Finding> {
-    let silence = now.integer("ringwood_clock_silence_milliseconds");
-    let is_new = now.unix_ms.saturating_sub(now.node.started_at) < 7 * 86_400_000;
-    (silence > 0 && is_new).then(|| Finding {
+    let gap = Duration::from_secs(now.integer("ringwood_clock_unconfirmed_seconds"));
+    (gap > Duration::from_hours(30 * 24)).then(|| Finding {
         message: format!(
             "According to this machine's clock, nothing had been written for {} when the server \
-             started. The store accepted that time and expires keys accordingly.",
-            human::duration(Duration::from_millis(silence))
+             started. Keys that have expired meanwhile are hidden, and are deleted after 24 hours \
+             of running time.",
+            human::duration(gap)
         ),
-        action: format!(
-            "If the clock was wrong, stop the server, correct the clock, and run `ringwood \
-             reset-clock {}`.",
-            now.node.data_dir.display()
-        ),
+        action: "If the clock is wrong, correct it before then, and the keys return.".to_owned(),
         ..Finding::of_kind("clock")
     })
 }
@@ -157,8 +152,8 @@ fn clock_behind(now: &Facts<'_>) -> Option<Finding> {
     let behind_ms = now.integer("ringwood_cluster_clock_behind_milliseconds");
     (behind_ms > CLOCK_OFF_MS).then(|| Finding {
         message: format!(
-            "This node's clock is {} behind most peers, so it keeps keys that have expired on \
-             other nodes.",
+            "This node's clock is {} behind most peers, so it relies on their time for \
+             expiry. Without them, it serves expired keys after a restart.",
             human::duration(Duration::from_millis(behind_ms))
         ),
         action: "Correct this machine's clock and keep it synchronized with NTP.".to_owned(),

@@ -57,8 +57,7 @@ pub struct Element {
     /// In a sorted set: the score as text, such as `1.5` or `-inf`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub score: Option<String>,
-    /// In a hash: the time at which the field expires, in milliseconds since the Unix epoch. An expired
-    /// field is listed until a write reclaims it, so that positions change only with the revision.
+    /// In a hash: the time at which the field expires, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
     /// In a stream: the other properties of the record.
@@ -167,8 +166,13 @@ pub struct CollectionReply {
     /// The revision of the collection's latest change. Parts with different revisions do not fit
     /// together.
     pub revision: String,
-    /// The number of elements in the whole collection.
+    /// The number of positions in the whole collection. An expired field of a hash keeps its position
+    /// until a write reclaims it.
     pub length: u64,
+    /// The number of expired fields that this part leaves out, if there are any. The next part starts
+    /// after the elements and these fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expired: Option<u64>,
     /// The position of the first element of this part, from 0.
     pub offset: u64,
     /// The elements. There can be fewer than the limit although more follow.

@@ -545,3 +545,15 @@ fn comparison_heals_missed_rows_of_a_collection_that_has_changed_again() {
         &reads.each_ref().map(String::as_str),
     );
 }
+
+#[test]
+fn backup_from_a_clock_that_was_far_ahead_is_no_base() {
+    let (node, store) = (Single::new(1), Memory::default());
+    let ring = node.node.identity().ring;
+    back_up_after(&node, &store, 365);
+    for (days, has_base) in [(366, true), (0, false)] {
+        let now = node.node.now() + days * DAY;
+        let begin = catalog::begin(&store, BackupId::new(now, 0), ring, now, false);
+        assert_eq!(run(begin).unwrap().base.is_some(), has_base);
+    }
+}

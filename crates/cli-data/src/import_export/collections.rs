@@ -181,6 +181,8 @@ pub(super) struct Parts<'a> {
     revision: Option<String>,
     /// The position of the next part, or `None` after the last one.
     offset: Option<u64>,
+    /// The number of elements in the parts so far. Expired fields have positions only on the server.
+    returned: u64,
 }
 
 impl<'a> Parts<'a> {
@@ -190,6 +192,7 @@ impl<'a> Parts<'a> {
             key,
             revision: None,
             offset: Some(0),
+            returned: 0,
         }
     }
 
@@ -199,32 +202,38 @@ impl<'a> Parts<'a> {
     /// # Errors
     /// If the server stays unavailable, or the collection changes between two parts.
     pub(super) fn next(&mut self) -> Result<Option<Part>> {
-        let Some(offset) = self.offset else {
-            return Ok(None);
-        };
-        let (client, retry) = (self.pages.client, self.pages.retry);
-        let read = || client.elements(self.key, offset, PART_ELEMENTS, self.pages.snapshot());
-        let reply: CollectionReply = match retry.run(read) {
-            Err(error) if error.is(Code::KeyNotFound) && offset == 0 => return Ok(None),
-            Err(error) if error.is(Code::KeyNotFound) || error.is(Code::WrongType) => {
+        while let Some(offset) = self.offset {
+            let (client, retry) = (self.pages.client, self.pages.retry);
+            let read = || client.elements(self.key, offset, PART_ELEMENTS, self.pages.snapshot());
+            let reply: CollectionReply = match retry.run(read) {
+                Err(error) if error.is(Code::KeyNotFound) && offset == 0 => return Ok(None),
+                Err(error) if error.is(Code::KeyNotFound) || error.is(Code::WrongType) => {
+                    return self.changed();
+                }
+                reply => reply?,
+            };
+            let count = reply.elements.len() as u64;
+            let end = offset + count + reply.expired.unwrap_or(0);
+            let revision = self.revision.get_or_insert_with(|| reply.revision.clone());
+            if *revision != reply.revision || end == offset {
                 return self.changed();
             }
-            reply => reply?,
-        };
-        let revision = self.revision.get_or_insert_with(|| reply.revision.clone());
-        if *revision != reply.revision || reply.elements.is_empty() {
-            return self.changed();
+            self.offset = Some(end).filter(|&end| end < reply.length);
+            if count == 0 {
+                continue;
+            }
+            let body = CollectionBody {
+                kind: reply.kind,
+                offset: self.returned,
+                more: self.offset.is_some() && all_expire(&reply.elements),
+                elements: reply.elements,
+                encoding: reply.encoding,
+                expires_at: reply.expires_at,
+            };
+            self.returned += count;
+            return Ok(Some(Part::new(self.key.to_vec(), body)));
         }
-        self.offset = Some(offset + reply.elements.len() as u64).filter(|&end| end < reply.length);
-        let body = CollectionBody {
-            kind: reply.kind,
-            offset,
-            more: self.offset.is_some() && all_expire(&reply.elements),
-            elements: reply.elements,
-            encoding: reply.encoding,
-            expires_at: reply.expires_at,
-        };
-        Ok(Some(Part::new(self.key.to_vec(), body)))
+        Ok(None)
     }
 
     fn changed(&self) -> Result<Option<Part>> {

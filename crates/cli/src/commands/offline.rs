@@ -75,8 +75,10 @@ pub(crate) struct Repair {
 /// clock and stop the node before you run this command.
 ///
 /// Keys that expired only because of the wrong clock become visible again, unless a compaction has
-/// removed them. Expiry times assigned under the wrong clock stay late. The command does nothing if
-/// the store's time is not ahead.
+/// removed them. Expiry times assigned under the wrong clock stay late.
+///
+/// If the machine's clock is ahead of the store's time instead, the command confirms that clock. The
+/// keys that expired while the node was stopped are then deleted after its next start.
 #[derive(Args, Debug)]
 pub(crate) struct ResetClock {
     /// Data directory of the stopped node.

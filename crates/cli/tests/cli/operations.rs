@@ -1,6 +1,7 @@
 //! Everyday cluster operations: replacing a dead node, using a new namespace, and reading the status.
 
 pub(crate) mod bundle;
+mod clocks;
 mod departures;
 mod isolation;
 mod namespace_header;

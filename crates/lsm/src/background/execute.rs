@@ -115,6 +115,7 @@ impl Store {
             self.clock.wall(),
             oldest,
         )
+        .with_lead(self.first_change, self.clock.unconfirmed_ms())
     }
 
     /// Runs a planned compaction and installs its result.
@@ -228,6 +229,7 @@ impl Store {
             older_below: &older_below,
             expiry_filter: keyspace.options.expiry_filter.clone(),
             now: self.clock.wall(),
+            recent: Some((self.first_change, self.clock.present())),
         };
         if is_planted(Plant::CollectorIgnoresSnapshots)
             && matches!(plan.kind, CompactionKind::Collect(_))

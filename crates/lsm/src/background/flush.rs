@@ -55,6 +55,7 @@ impl<T: NewTables> Flush<'_, T> {
                 older_below: &|_, _| true,
                 expiry_filter: self.expiry_filter,
                 now: self.now,
+                recent: None,
             },
             cuts: Cuts::beside(u64::MAX, []),
             tables: self.tables,

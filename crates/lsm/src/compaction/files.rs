@@ -159,6 +159,7 @@ mod tests {
                 older_below: &|_, _| true,
                 expiry_filter: None,
                 now: 0,
+                recent: None,
             },
             cuts: Cuts {
                 boundaries: ["key 030", "key 060"]

@@ -63,6 +63,9 @@ pub(crate) struct Picker<'a> {
     pub(super) options: &'a KeyspaceOptions,
     pub(super) running: &'a InProgress,
     now_ms: u64,
+    /// The first change of this run, and the unconfirmed lead over `now_ms` by which the changes from
+    /// there on expire.
+    recent: (SeqNo, u64),
     /// Changes up to this one are visible to every snapshot.
     oldest_snapshot: SeqNo,
     pub(super) shape: Shape,
@@ -97,6 +100,7 @@ impl<'a> Picker<'a> {
             options,
             running,
             now_ms,
+            recent: (SeqNo::MAX, 0),
             oldest_snapshot,
             shape: Shape::of(version, options),
             columns: Columns::of(version),
@@ -107,6 +111,18 @@ impl<'a> Picker<'a> {
             is_written: false,
             is_flushing: false,
         }
+    }
+
+    /// Makes the changes from `first` on expire by a time that is `lead_ms` later.
+    pub(crate) const fn with_lead(mut self, first: SeqNo, lead_ms: u64) -> Self {
+        self.recent = (first, lead_ms);
+        self
+    }
+
+    /// The lead of the time by which `change` expires.
+    fn lead_ms(&self, change: SeqNo) -> u64 {
+        let (first, lead_ms) = self.recent;
+        if change >= first { lead_ms } else { 0 }
     }
 
     /// The next worthwhile compaction, if any. Call this after every change to the version or to
@@ -423,24 +439,27 @@ impl<'a> Picker<'a> {
     /// A table's expired bytes. Entries that had already expired at its creation were kept by an
     /// expiry filter and would be kept again, so they do not count.
     fn expired_len(&self, table: &Table) -> u64 {
-        let expired = table.expiry_histogram.expired_len(self.now_ms);
+        let lead_ms = self.lead_ms(table.first_seq);
+        let expired_at =
+            |time: u64| (table.expiry_histogram).expired_len(time.saturating_add(lead_ms));
+        let expired = expired_at(self.now_ms);
         let held = match self.options.expiry_filter {
-            Some(_) => table.expiry_histogram.expired_len(table.created_at_ms),
+            Some(_) => expired_at(table.created_at_ms),
             None => 0,
         };
         expired.saturating_sub(held)
     }
 
     fn any_expired(&self, table: &Table) -> bool {
-        table
-            .deadlines
-            .is_some_and(|(least, _)| least < self.now_ms)
+        let now_ms = self.now_ms.saturating_add(self.lead_ms(table.last_seq));
+        table.deadlines.is_some_and(|(least, _)| least < now_ms)
     }
 
     /// Whether all expiring entries of a table have expired and a rewrite is due. An expiry filter
     /// may keep entries, so retries back off by the time that those have already waited.
     fn all_has_expired(&self, table: &Table) -> bool {
         table.deadlines.is_some_and(|(_, greatest)| {
+            let greatest = greatest.saturating_sub(self.lead_ms(table.first_seq));
             let tried_after = table.created_at_ms.checked_sub(greatest);
             let due = match tried_after {
                 Some(waited) => table.created_at_ms.saturating_add(waited.max(MIN_AGE_MS)),

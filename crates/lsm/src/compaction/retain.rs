@@ -43,6 +43,9 @@ pub(crate) struct Retention<'a> {
     pub(crate) expiry_filter: Option<Arc<dyn ExpiryFilter>>,
     /// The time against which expiry is checked.
     pub(crate) now: UnixMillis,
+    /// The first change of this run, and the time by which the changes from there on expire. Their
+    /// deadlines come from the same clock, so that time may be unconfirmed (`store-clock-3`).
+    pub(crate) recent: Option<(SeqNo, UnixMillis)>,
 }
 
 impl Retention<'_> {
@@ -50,6 +53,15 @@ impl Retention<'_> {
     #[inline]
     fn stripe(&self, seq: SeqNo) -> usize {
         self.snapshots.partition_point(|&snapshot| snapshot < seq)
+    }
+
+    /// The time against which the expiry of a change is checked.
+    #[inline]
+    fn time_for(&self, seq: SeqNo) -> UnixMillis {
+        match self.recent {
+            Some((first, time)) if seq >= first => time,
+            _ => self.now,
+        }
     }
 
     /// The newest sequence number in a stripe.
@@ -204,7 +216,7 @@ impl<'a> RetentionFilter<'a> {
             Kind::PutExpiring | Kind::PointerExpiring => {
                 let (deadline, _) =
                     split_deadline(stored()).ok_or_else(|| malformed(CorruptionKind::Encoding))?;
-                match deadline <= self.retention.now {
+                match deadline <= self.retention.time_for(key.seq()) {
                     true if self.is_kept(key.user, deadline) => Fate::Keep,
                     true => self.fate_of_delete(key.user, Some(deadline), DropReason::Expired),
                     false => Fate::Keep,

@@ -19,7 +19,8 @@
 //! because a full disk must not prevent reads.
 //!
 //! # Invariants
-//! - expiry-1: once a reader has seen a deadline as passed, it has passed after every later open.
+//! - expiry-1: once a reader has seen a deadline as passed by the confirmed time, it has passed
+//!   after every later open.
 //! - expiry-2: if the store has worker threads and the clock is not suspect, no reader waits for
 //!   the disk in order to check expiry.
 

@@ -14,8 +14,8 @@
 //!   has sampled the time of some peers.
 //! - `clocks-2` (19): once most nodes show a clock to be wrong, that clock sets no expiry time and
 //!   times no request.
-//! - `clocks-3` (27): a jump of the system clock is followed, however large, if half of the peers
-//!   show the same time.
+//! - `clocks-3` (27): a jump of the system clock is confirmed, however large, if half of the peers
+//!   show the same time. That includes the jump over the downtime at a start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -143,10 +143,13 @@ impl ClockSkew {
             store.majority.confirm(store.db().now());
             store.majority.set(active_peers(cx).count(), samples);
         }
+        // INVARIANT majority-3: a sole replica leaves the expiry of its reads to the engine.
+        let (clock, own) = (store.db().clock(), store.db().now());
+        clock.hide_by(Some(store.majority.for_reads(own)).filter(|&time| time > own));
         // INVARIANT clocks-3. ORDER: read the wall clock first. A store that follows that clock is
         // then never behind the reading.
         let wall = cx.node.shared.clock.wall();
-        let is_held_back = store.db().now() < wall;
+        let is_held_back = clock.confirmed(store.db().now()) < wall;
         let samples = self.samples.values();
         let agreeing = samples
             .filter(|one| store.peer_time().agrees(**one, wall))

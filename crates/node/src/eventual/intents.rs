@@ -175,16 +175,25 @@ impl Intents<'_> {
     }
 
     /// Asks the next nodes for their promises, if this node is the collector: the first healthy
-    /// data node.
+    /// data node. A node with a withdrawn fence asks too, until it knows the fences of all nodes.
     fn next_poll(self, now: Time, view: &View) -> Option<IntentTask> {
         let shared = &self.node.shared;
         let is_healthy = |id| shared.placement().health(id) == Health::Healthy;
         let first = counted_nodes(view).find(|node| node.state.is_active() && is_healthy(node.id));
-        if first.map(|node| node.id) != Some(shared.identity.node) {
+        let has_withdrawn = shared.hints.intents.has_withdrawn_fence();
+        if first.map(|node| node.id) != Some(shared.identity.node) && !has_withdrawn {
             shared.intents.schedule().collector = Collector::default();
             return None;
         }
         let counted: Vec<_> = counted_nodes(view).map(|node| node.id).collect();
+        if has_withdrawn {
+            let highest = shared.intents.schedule().collector.highest_fence(&counted);
+            if let Some(highest) = highest
+                && let Err(error) = shared.hints.intents.replace_withdrawn_fence(highest)
+            {
+                tracing::debug!(%error, "cannot store the intent fence");
+            }
+        }
         let wall = shared.store.peer_time().correct_if_behind(self.node.now());
         let (request, nodes) = (shared.intents.schedule().collector).poll(now, wall, &counted)?;
         Some(IntentTask::collect(self.node.clone(), request, nodes, now))

@@ -34,6 +34,11 @@ impl Maintenance<'_> {
     pub fn sweep(self, now: UnixMillis) {
         let NodeInner { catalog, store, .. } = self.shared;
         self.shared.parked.sweep(now);
+        if store.majority.is_alone()
+            && let Err(error) = store.majority.probation.review(store.db(), store.system())
+        {
+            tracing::debug!(%error, "cannot review the unconfirmed time; the next sweep tries again");
+        }
         if let Err(error) = self.shared.hints.expire(store.majority.for_deletion(now)) {
             tracing::warn!(%error, "failed to drop expired hints");
         }

@@ -85,6 +85,15 @@ impl Node {
     pub fn tokens(&self) -> TokenRegistry<'_> {
         self.shared.tokens()
     }
+
+    /// Returns the time by which tokens expire, and at which their lifetimes start. It is this node's
+    /// time, unless a majority of the members is ahead of it or behind it.
+    #[must_use]
+    pub fn token_time(&self) -> ringwood_env::UnixMillis {
+        let store = &self.shared.store;
+        let own = store.db().now();
+        (store.peer_time().correct_if_ahead(own)).max(store.majority.for_reads(own))
+    }
 }
 
 impl NodeInner {

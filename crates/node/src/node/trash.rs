@@ -221,8 +221,11 @@ impl Node {
     }
 
     /// INVARIANT trash-1: returns the time of a majority, or `None` while no peer has reported its time.
+    /// Its field `reached` includes no unconfirmed lead.
     pub(crate) fn confirmed_time(&self) -> Option<MajorityTime> {
-        Some(self.majority_time()).filter(|time| time.reached > 0)
+        let time = self.majority_time();
+        let reached = time.confirmed;
+        (reached > 0).then_some(MajorityTime { reached, ..time })
     }
 
     pub(super) fn period_start(&self) -> Option<UnixMillis> {

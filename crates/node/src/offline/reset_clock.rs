@@ -5,6 +5,8 @@
 //! timestamps of new versions, and the stored times of ownerless writes (the intent fence and
 //! floor).
 //!
+//! If the system clock is ahead of the stored time instead, the reset confirms that clock.
+//!
 //! It also drops the key indexes, because they may lack a key that the reset makes visible again.
 
 use std::collections::BTreeMap;
@@ -48,8 +50,10 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
     drop_key_indexes(&options)?;
     let mut reset = ringwood_lsm::reset_clock(&options)?;
     let db = Db::open(options)?;
+    db.confirm_clock(reset.now);
     match db.keyspace(SYSTEM) {
         Ok(system) => {
+            storage::end_probation(&db, &system)?;
             // An interrupted reset may have left the timestamp mark ahead of the engine's time.
             if let Some(mark) = storage::reset_time_mark(&db, &system, reset.now)? {
                 reset.before = reset.before.max(mark);

@@ -252,7 +252,7 @@ impl Merge {
         let Item { key, deadline, .. } = item;
         if let Some(deadline) = deadline
             && self.shown.is_live_only()
-            && store.db().has_expired(deadline, now)?
+            && (store.db()).has_expired(deadline, now.max(store.majority.for_reads(now)))?
         {
             return Ok(Next::Stopped(key)); // expired after it was prefetched
         }

@@ -6,8 +6,10 @@
 //! the local wall clock is detected at once, without a new sample.
 //!
 //! The child module `majority` derives the time by which data expires from the same samples.
+//! `probation` confirms the time of a node that has no peers.
 
 pub(super) mod majority;
+pub(super) mod probation;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

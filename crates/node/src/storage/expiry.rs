@@ -29,7 +29,17 @@ pub(crate) struct MajorityExpiry {
 
 impl ExpiryFilter for MajorityExpiry {
     fn may_forget(&self, key: &[u8], deadline: UnixMillis) -> bool {
-        self.inner.may_forget(key, deadline) && self.clock.for_deletion(deadline) == deadline
+        let time = self.clock.time(deadline);
+        // The engine itself protects the records of earlier runs from an unconfirmed time.
+        let passed = match self.inner.needs_confirmed_time() {
+            true => time.confirmed,
+            false => time.reached,
+        };
+        self.inner.may_forget(key, deadline) && passed >= deadline
+    }
+
+    fn needs_confirmed_time(&self) -> bool {
+        true
     }
 
     fn keeps_values(&self) -> bool {
@@ -46,6 +56,11 @@ pub(crate) struct FixedExpiry {
 impl ExpiryFilter for FixedExpiry {
     fn may_forget(&self, _key: &[u8], _deadline: UnixMillis) -> bool {
         self.may_forget
+    }
+
+    /// A new row of a key index can have the deadline of a key from an earlier run.
+    fn needs_confirmed_time(&self) -> bool {
+        true
     }
 
     fn keeps_values(&self) -> bool {

@@ -134,6 +134,7 @@ impl PartitionStore {
         region_hints: RegionHints,
         majority: Arc<MajorityClock>,
     ) -> Self {
+        majority.connect(db.clock());
         Self {
             next_checkpoint: AtomicUsize::new(0),
             checkpoint_renewals: AtomicU64::new(0),

@@ -1,5 +1,7 @@
 //! Clock skew: one clock out of three is wrong.
 
+mod standalone;
+
 use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
@@ -54,6 +56,40 @@ fn clocks_2_ttl_uses_the_time_of_the_majority() {
         let found = world.request(1, get_request(namespace(), "key".into()));
         assert!(matches!(found, KeyReply::Entry(_)), "{found:?}");
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn majority_3_slow_node_hides_what_has_expired_for_the_others() {
+    let mut world = World::resting(24, 3);
+    put_for_a_minute(&world);
+    for machine in &world.machines[1..] {
+        machine.clock.set_wall(START + 600_000);
+    }
+    world.run_steps(3000);
+    let namespace = world.node(0).namespace(DEFAULT_NAMESPACE).unwrap();
+    let found = world.request(0, get_request(namespace, "key".into()));
+    assert!(matches!(found, KeyReply::Missing { .. }), "{found:?}");
+    assert_eq!(world.node(0).token_time(), START + 600_000);
+}
+
+#[test]
+fn majority_3_slow_sole_replica_hides_what_has_expired_for_the_others() {
+    let mut world = World::of(24, 1);
+    world.coordinators.extend([1, 2]);
+    world.grow(2);
+    let third = world.add_machine();
+    world.join(third, 0).unwrap();
+    world.run_until(|world| world.node_count(0) == 3 && world.serves(third));
+    world.write(0, "key", put_payload("value".into(), Some(START + 60_000)));
+    for machine in &world.machines[1..] {
+        machine.clock.set_wall(START + 600_000);
+    }
+    world.run_seconds(12);
+    let namespace = world.node(0).namespace(DEFAULT_NAMESPACE).unwrap();
+    let (node, get) = (world.node(0), get_request(namespace, "key".into()));
+    let found = key_reply(node.execute(node.now(), Consistency::default(), get).wait());
+    assert!(matches!(found, Ok(KeyReply::Missing { .. })), "{found:?}");
 }
 
 /// Stops all nodes, and restarts the first two with these times.

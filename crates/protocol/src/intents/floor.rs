@@ -13,6 +13,12 @@
 //! tombstone GC to its floor. Before that, GC may have advanced to the node's latest timestamp, so
 //! the first floor is the latest timestamp of any node.
 //!
+//! # Withdrawn promises
+//! `reset-clock` lowers a fence that a wrong clock has raised, and so withdraws the node's promise.
+//! Another node may still have a floor that rests on it. Such a node's own fence is at least as high.
+//! The reset node therefore polls all nodes itself, and accepts intents again only above the
+//! [highest fence](Collector::highest_fence).
+//!
 //! # Invariants
 //! The numbers in parentheses refer to `docs/internals/invariants.md`.
 //!
@@ -88,6 +94,8 @@ struct Polled {
     promise: Option<Promise>,
     /// The earliest time for the next request.
     due: Time,
+    /// The number of requests since the node's last response.
+    unanswered: u8,
 }
 
 impl Collector {
@@ -119,6 +127,7 @@ impl Collector {
         due.sort_by_key(|(_, node)| node.due);
         let batch = due.into_iter().take(BATCH_MAX).map(|(&id, node)| {
             node.due = now.after(POLL_INTERVAL);
+            node.unanswered = node.unanswered.saturating_add(1);
             id
         });
         let batch: Vec<_> = batch.collect();
@@ -132,7 +141,18 @@ impl Collector {
     pub fn record(&mut self, from: NodeId, promise: Promise, epoch: Epoch) {
         if let Some(node) = self.nodes.get_mut(&from).filter(|_| promise.epoch <= epoch) {
             node.promise = Some(promise);
+            node.unanswered = 0;
         }
+    }
+
+    /// Returns the highest fence of the `counted` nodes, which no floor exceeds. Returns `None` unless
+    /// each of them has responded to one of its last two requests. The last one may be in flight.
+    #[must_use]
+    pub fn highest_fence(&self, counted: &[NodeId]) -> Option<Hlc> {
+        counted.iter().try_fold(Hlc::ZERO, |highest, node| {
+            let polled = self.nodes.get(node).filter(|one| one.unanswered <= 1)?;
+            Some(highest.max(polled.promise?.fence))
+        })
     }
 
     fn request(&self, wall_ms: u64) -> PromiseRequest {

@@ -221,7 +221,7 @@ impl<'a> GuardedStrong<'a> {
         }
     }
 
-    /// Runs [`Strong::elements`].
+    /// Runs [`Strong::elements`], and leaves out the expired fields of a hash.
     pub async fn elements(
         self,
         context: &RequestContext<'_>,
@@ -230,7 +230,8 @@ impl<'a> GuardedStrong<'a> {
         snapshot: Option<WatchCursor>,
     ) -> Result<Option<CollectionPage>> {
         let (strong, pass) = self.enter(context, Operation::CollectionGet, [Extent::Key(&key)])?;
-        pass.finish(strong.elements(context, key, range, snapshot).await)
+        let page = pass.finish(strong.elements(context, key, range, snapshot).await)?;
+        Ok(page.map(|page| strong.without_expired(page)))
     }
 
     /// Runs [`Strong::put_elements`].

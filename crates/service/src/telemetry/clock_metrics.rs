@@ -7,8 +7,14 @@ use ringwood_node::Node;
 
 use super::page::Page;
 
-/// Writes each metric in seconds, and under its deprecated name in milliseconds.
+/// Writes each metric in seconds, and under its deprecated name in milliseconds if it has one.
 pub(super) fn render(node: &Node, engine: &Statistics, page: &mut Page) {
+    page.single(
+        "ringwood_clock_unconfirmed_seconds",
+        "gauge",
+        "Downtime before the start, by the system clock, that is not confirmed yet, otherwise 0. Data that has expired in that span is hidden, but not deleted.",
+        node.engine().clock().unconfirmed().as_secs(),
+    );
     for (name, deprecated, help, time) in [
         (
             "ringwood_clock_silence_seconds",

@@ -483,7 +483,7 @@ fn build_scan(sim: &Sim, node: &Node, op: OpId) -> QuorumScan {
         keys_only,
         limit: 1 + sim.random.index(3),
         len_max: 1 << 20,
-        now: node.now(),
+        now: node.expiry_time(),
         deadline: sim.time().after(TIMEOUT),
     };
     let partitions = view.ring().partitions().iter();

@@ -280,17 +280,21 @@ fn jump_clocks(sim: &mut Sim, member: usize, lasts: Moment) {
     let far = |most| (LEAP_FAR_MS_MIN + sim.random.below(most - LEAP_FAR_MS_MIN)).cast_signed();
     let (one, all) = (member..member + 1, 0..sim.nodes.len());
     let (whose, by) = match sim.random.below(6) {
+        kind if sim.mix.aim == Some(Aim::OneWrongClock) => {
+            let by = far(LEAP_FAR_MS_MAX);
+            (0..1, if kind == 0 { by } else { -by })
+        }
         0 | 1 => (one, sim.random.below(LEAP_AHEAD_MS_MAX).cast_signed()),
         2 | 3 => (one, -sim.random.below(LEAP_FAR_MS_MAX).cast_signed()),
         4 => (one, far(LEAP_FAR_MS_MAX)),
         _ => (all, far(HOUR_MS)),
     };
-    // The manual has the operator reset every store before its node starts, which needs a correct clock.
-    if by < 0 && sim.nodes[member].was_far_ahead && !sim.nodes[member].is_up() {
-        return;
-    }
     sim.report.leaps += 1;
-    sim.lifetimes.first_leap.get_or_insert(sim.now);
+    if sim.mix.aim == Some(Aim::OneWrongClock) {
+        sim.lifetimes.has_wrong_clock = true;
+    } else {
+        sim.lifetimes.first_leap.get_or_insert(sim.now);
+    }
     sim.log(|| format!("the clocks of {whose:?} leap by {by} ms, for {lasts} µs"));
     for member in &mut sim.nodes[whose] {
         (member.leap_ms, member.was_off_time) = (by, true);

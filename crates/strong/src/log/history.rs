@@ -138,7 +138,8 @@ impl History {
         for segment in self.closed.iter_mut().chain(&mut self.open) {
             segment.time = segment.time.min(time);
         }
-        let age = |segment: &Segment| Duration::from_millis(now.wall.saturating_sub(segment.time));
+        let confirmed = now.confirmed();
+        let age = |segment: &Segment| Duration::from_millis(confirmed.saturating_sub(segment.time));
         let is_full = self.has_full_segment(retention.len_max);
         if is_full || (self.open).is_some_and(|open| age(&open) >= retention.time / SEGMENTS) {
             self.close_segment(time);

@@ -41,6 +41,8 @@ impl DirectReader {
         let environment = Environment {
             now,
             ttl_start: now,
+            presumed_ms: 0,
+            protected: None,
             last: Revision::NONE,
             committed: Revision::NONE,
             revision: Revision::NONE,

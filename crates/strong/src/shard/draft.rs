@@ -6,13 +6,14 @@
 //! the log entry carries. `store` presents a draft to a program, such as a Redis command or script, and
 //! `undo` takes the writes of one of its commands back.
 //!
-//! A key is *overdue* if it has expired but no entry has deleted it yet. A draft never hides such a key. It
-//! reports the key, and the leader logs the key's deletion and evaluates again (`shard-4`).
+//! A key is *overdue* if it has expired but no entry has deleted it yet. A draft reports such a key, and the
+//! leader logs the key's deletion and evaluates again (`shard-4`). `hidden` describes the one exception.
 
 mod deadlines;
 mod deferred;
 mod evict;
 mod flush;
+mod hidden;
 mod past;
 mod range;
 mod store;
@@ -44,6 +45,7 @@ use undo::{Undo, UndoLog};
 use writes::{Footprint, KeyChange, Writes};
 
 pub(super) use deadlines::{Indexed, move_deadline};
+pub(super) use hidden::Protected;
 pub(super) use writes::usage_change;
 
 /// An upper bound on the size of the effect that changes the row of a lease, in bytes.
@@ -56,6 +58,10 @@ pub(super) struct Environment {
     pub(super) now: UnixMillis,
     /// The time at which a new TTL starts. It is later than `now` while the clocks disagree.
     pub(super) ttl_start: UnixMillis,
+    /// The part of `now` that is not confirmed, in milliseconds.
+    pub(super) presumed_ms: u64,
+    /// Set while the time is unconfirmed.
+    pub(super) protected: Option<Protected>,
     /// The revision of the last entry in the log.
     pub(super) last: Revision,
     /// The revision of the last committed entry.
@@ -181,6 +187,8 @@ pub(super) struct Draft<'a> {
     collections: u32,
     /// Whether the draft may have created, changed or removed a chunked string.
     has_chunked: bool,
+    /// Whether reads return [`hidden`] keys.
+    shows_hidden: bool,
 }
 
 /// The totals of a draft's writes.
@@ -221,6 +229,7 @@ impl<'a> Draft<'a> {
             is_flush: false,
             collections: 0,
             has_chunked: false,
+            shows_hidden: false,
         };
         let result = body(&mut draft).and_then(|value| Ok((value, draft.take_changes()?)));
         let (result, changes) = match result {
@@ -346,7 +355,8 @@ impl<'a> Draft<'a> {
         let own = self.writes.keys.range::<[u8], _>(range.bounds());
         let own = own.map(|(key, change)| (&key[..], change.after.as_ref().ok().map(Into::into)));
         let (mut own, mut flow) = (own.peekable(), ControlFlow::Continue(()));
-        let (now, overdue) = (self.environment.now, &mut self.overdue);
+        let (environment, overdue) = (&self.environment, &mut self.overdue);
+        let shows_hidden = self.shows_hidden;
         if self.writes.cleared.is_none() {
             self.view.visit(Table::Keys, range, false, |key, found| {
                 while let Some((own_key, footprint)) = own.next_if(|&(own_key, _)| own_key <= key) {
@@ -356,12 +366,19 @@ impl<'a> Draft<'a> {
                     }
                 }
                 let mut stored_len = 0;
-                let record = found.record(|value| {
+                let mut record = found.record(|value| {
                     stored_len = value.len();
                     Bytes::new()
                 })?;
-                if record.as_ref().is_some_and(|record| record.is_overdue(now)) {
-                    overdue.push(Bytes::copy_from_slice(key));
+                if let Some(due) = record
+                    .as_ref()
+                    .filter(|one| one.is_overdue(environment.now))
+                {
+                    if !environment.hides(due) {
+                        overdue.push(Bytes::copy_from_slice(key));
+                    } else if !shows_hidden {
+                        record = None;
+                    }
                 }
                 let mut footprint = record.as_ref().map(Footprint::from);
                 (footprint.iter_mut()).for_each(|footprint| footprint.value_len += stored_len);
@@ -398,6 +415,9 @@ impl<'a> Draft<'a> {
         current: Option<&Record>,
         mut record: Record,
     ) -> Result<(), Halt> {
+        if current.is_none() {
+            self.delete_hidden(key)?;
+        }
         let before = current.map(Footprint::from);
         let change = usage_change(key, before, Some((&record).into()));
         if record.lease != before.and_then(|before| before.lease) {
@@ -527,8 +547,12 @@ impl<'a> Draft<'a> {
         self.lock_key(key, LockMode::Shared);
         let record = self.view.record(key)?;
         let now = self.environment.now;
-        if record.as_ref().is_some_and(|record| record.is_overdue(now)) {
-            self.overdue.push(key.clone());
+        if let Some(due) = record.as_ref().filter(|record| record.is_overdue(now)) {
+            if !self.environment.hides(due) {
+                self.overdue.push(key.clone());
+            } else if !self.shows_hidden {
+                return Ok(None);
+            }
         }
         Ok(record)
     }

@@ -145,14 +145,15 @@ fn run(
         Operation::Put { put: new } => put(draft, new),
         Operation::Delete { key } => {
             let record = draft.get(key)?;
-            if let Some(record) = &record {
-                draft.delete(key, record.into(), DeleteCause::Requested)?;
+            match &record {
+                Some(record) => draft.delete(key, record.into(), DeleteCause::Requested)?,
+                None => draft.delete_hidden(key)?,
             }
             let keys = record.is_some().into();
             Ok(OpResult::Deleted { keys })
         }
         Operation::DeleteRange { range } => {
-            let listed = draft.list(range)?;
+            let listed = draft.with_hidden(|draft| draft.list(range))?;
             for (key, footprint) in &listed {
                 draft.delete(key, *footprint, DeleteCause::Requested)?;
             }
@@ -178,7 +179,8 @@ fn run(
             Ok(OpResult::Ran { output })
         }
         Operation::Fence { key, time } => {
-            let result = get(draft, key, results_len)?;
+            // INVARIANT manifests-1: a hidden manifest can return, so its chunks must stay.
+            let result = draft.with_hidden(|draft| get(draft, key, results_len))?;
             raise_fence(draft, *time).map(|()| result)
         }
         Operation::Pin => {
@@ -209,7 +211,7 @@ fn raise_fence(draft: &mut Draft<'_>, time: UnixMillis) -> Result<(), Halt> {
         return Ok(());
     }
     // A fence in the future would refuse the manifests of running uploads.
-    if time > draft.environment.now {
+    if time.saturating_add(draft.environment.presumed_ms) > draft.environment.now {
         return Err(Error::TimedOut.into());
     }
     draft.set_fence(time);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::draft::{Draft, Indexed, deletion_size};
 use super::view::malformed;
 use crate::format::{Deadline, Expiring, Table};
-use crate::model::{DeleteCause, KeyRange};
+use crate::model::{DeleteCause, KeyRange, Record};
 use crate::program::Halt;
 
 /// The maximum number of index rows that one sweep visits, including deleted ones.
@@ -90,9 +90,17 @@ pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> 
     Ok(())
 }
 
-/// Deletes the first overdue rows that `plan` covers. Returns the index row at which
-/// the next sweep starts, or `None` if the index is exhausted.
-pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<Bytes>, Halt> {
+/// The result of a sweep.
+#[derive(Debug)]
+pub(super) struct Swept {
+    /// The index row at which the next sweep starts, or `None` if the index is exhausted.
+    pub(super) next: Option<Bytes>,
+    /// Whether the sweep has passed the row of a key that is hidden until the time is confirmed.
+    pub(super) has_skipped: bool,
+}
+
+/// Deletes the first overdue rows that `plan` covers.
+pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Swept, Halt> {
     let range = KeyRange {
         start: plan.from.clone(),
         end: None,
@@ -116,13 +124,23 @@ pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<By
             }
             Ok(ControlFlow::Continue(()))
         })?;
+    let mut has_skipped = false;
     for deadline in due {
         if draft.has_replaced_enough() {
-            return Ok(next.into_iter().chain([deadline.row_key()]).min());
+            next = next.into_iter().chain([deadline.row_key()]).min();
+            break;
         }
         match deadline.kind {
             Expiring::Key => {
-                let moved = sweep_key(draft, deadline)?;
+                let record = draft.get_stored(&deadline.key)?;
+                if record
+                    .as_ref()
+                    .is_some_and(|one| draft.environment.hides(one))
+                {
+                    has_skipped = true;
+                    continue;
+                }
+                let moved = sweep_key(draft, deadline, record)?;
                 next = next.into_iter().chain(moved).min();
             }
             Expiring::Request => {
@@ -132,13 +150,17 @@ pub(super) fn sweep(draft: &mut Draft<'_>, plan: &SweepPlan) -> Result<Option<By
             }
         }
     }
-    Ok(next)
+    Ok(Swept { next, has_skipped })
 }
 
 /// Deletes the due index row of a key, and the key if it is overdue. Returns the new row of a key that
 /// expires later.
-fn sweep_key(draft: &mut Draft<'_>, row: Deadline) -> Result<Option<Bytes>, Halt> {
-    let (record, now) = (draft.get(&row.key)?, draft.environment.now);
+fn sweep_key(
+    draft: &mut Draft<'_>,
+    row: Deadline,
+    record: Option<Record>,
+) -> Result<Option<Bytes>, Halt> {
+    let now = draft.environment.now;
     // Clearing the shard leaves rows behind. Their keys are missing, or have later rows.
     let indexed = record
         .as_ref()

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 
-use super::expiry::SweepPlan;
+use super::expiry::{SweepPlan, Swept};
 use super::idempotency::Records;
 use crate::format::{Deadline, Effect, Effects, Table};
 use crate::model::{Now, Revision, Sharding};
@@ -29,6 +29,10 @@ const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The maximum time between two sweeps while any row waits. It bounds the delay after the wall clock
 /// has jumped.
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// The unconfirmed part of the time varies a little as the clocks drift. A fall by more than this many
+/// milliseconds means that some of it was confirmed or corrected.
+const DRIFT_MS_MAX: u64 = 60_000;
 
 /// The wait before a sweep or the end of a lease is tried again after a read has failed.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,6 +49,8 @@ pub(super) struct Timers {
     sweep: Sweep,
     /// During a backlog, the number of new index rows that no sweep has made up for.
     added: Option<usize>,
+    /// Set if sweeps have passed hidden keys: when to check the time again, and its unconfirmed part then.
+    skipped: Option<(Time, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +69,7 @@ impl Timers {
         };
         [
             sweep,
+            self.skipped.map(|(time, _)| time),
             self.records_due,
             self.leases.next_deadline(),
             self.past.next_deadline(),
@@ -134,6 +141,13 @@ impl Timers {
 
     /// Returns whether a sweep is due. If so, it counts as running until it is finished or retried.
     pub(super) fn begin_sweep(&mut self, now: Now) -> bool {
+        if let Some((_, before)) = self.skipped.take_if(|(time, _)| *time <= now.monotonic) {
+            if now.presumed_ms == 0 || now.presumed_ms + DRIFT_MS_MAX < before {
+                self.sweep_by(now, &Bytes::new());
+            } else {
+                self.skipped = Some((now.monotonic.after(SWEEP_INTERVAL_MAX), before));
+            }
+        }
         let is_due = matches!(self.sweep, Sweep::At(time) if time <= now.monotonic);
         if is_due {
             self.sweep = Sweep::Running;
@@ -146,8 +160,12 @@ impl Timers {
         SweepPlan::new(from, self.added.unwrap_or(0), sharding.count() as usize)
     }
 
-    /// Schedules the sweep that starts at the index row `next`.
-    pub(super) fn finish_sweep(&mut self, now: Now, plan: &SweepPlan, next: Option<Bytes>) {
+    /// Schedules the sweep that follows `swept`.
+    pub(super) fn finish_sweep(&mut self, now: Now, plan: &SweepPlan, swept: Swept) {
+        let Swept { next, has_skipped } = swept;
+        if has_skipped && self.skipped.is_none() {
+            self.skipped = Some((now.monotonic.after(SWEEP_INTERVAL_MAX), now.presumed_ms));
+        }
         // The rows that the sweep itself has moved do not count.
         self.added = None;
         let wait = next.as_ref().map(|next| match wait_for(now, next) {
@@ -167,6 +185,7 @@ impl Timers {
 
     pub(super) fn stop_sweeping(&mut self) {
         (self.sweep, self.sweep_from, self.records_due) = (Sweep::Idle, None, None);
+        self.skipped = None;
     }
 
     /// Returns the entry that deletes a period of expired records, if one is due and the leader `may_write`.

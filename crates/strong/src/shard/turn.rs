@@ -14,7 +14,7 @@ use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
 use ringwood_wire::{Encoded, Writer};
 
-use super::draft::{Changes, Draft, Environment, Evaluated};
+use super::draft::{Changes, Draft, Environment, Evaluated, Protected};
 use super::evaluate;
 use super::interface::{Barrier, Context, Output};
 use super::meter::Meter;
@@ -106,11 +106,18 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
+    /// Returns the keys that must not be deleted for their expiry, if the time is unconfirmed.
+    pub(super) fn protected(&self) -> Option<Protected> {
+        Protected::of(self.context.now, self.tenure.began)
+    }
+
     /// Returns the environment for an evaluation whose effects become the next entry.
     pub(super) fn environment(&self, needs_locks: bool) -> Environment {
         Environment {
             now: self.context.now.wall,
             ttl_start: self.context.now.latest(),
+            presumed_ms: self.context.now.presumed_ms,
+            protected: self.protected(),
             last: self.context.last_index,
             committed: self.context.commit_index,
             revision: self.context.last_index.next(),

@@ -154,7 +154,7 @@ impl<'a> Upkeep<'a> {
         if ledger.has_losses() {
             needed.extend(ledger.kept_for_losses(&catalog::list(&*target).await?, &own));
         }
-        let now = runtime.backend.node.majority_time().reached;
+        let now = runtime.backend.node.majority_time().confirmed;
         let pruned = points::prune(&*target, &own, settings.keep_for, needed, now).await?;
         if pruned.backups > 0 {
             let operation = format!("Prune of recovery points in {}", settings.url);

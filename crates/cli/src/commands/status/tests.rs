@@ -319,9 +319,9 @@ fn warnings_include_an_action() {
             "Correct the clock",
         ),
         (
-            "ringwood_clock_silence_milliseconds 315360000000\n",
+            "ringwood_clock_unconfirmed_seconds 315360000\n",
             "nothing had been written for 3650 d",
-            "If the clock was wrong",
+            "If the clock is wrong",
         ),
         (
             "ringwood_clock_behind_milliseconds 315360000000\n",

@@ -481,5 +481,6 @@ pub(super) fn keep_newest<'a>() -> Retention<'a> {
         older_below: &|_, _| true,
         expiry_filter: None,
         now: 0,
+        recent: None,
     }
 }

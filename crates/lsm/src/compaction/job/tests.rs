@@ -188,6 +188,7 @@ impl Store {
                 held_after: SeqNo::MAX,
                 older_below: &older_below,
                 expiry_filter: None,
+                recent: None,
                 now: self.now()
                     + if self.defect == Defect::RunsAhead {
                         5
@@ -430,6 +431,7 @@ impl Simple<'_> {
                 older_below: &|_, _| false,
                 expiry_filter: None,
                 now: 100,
+                recent: None,
             },
             cuts: Cuts {
                 part: Part::default(),

@@ -99,7 +99,8 @@ impl<I: ReclaimIo> Usage<'_, I> {
         let namespace = Arc::clone(self.namespace);
         let look = self.io.on_disk(move |node| {
             let held = node.shared.store.held_manifest(&namespace, &key, upload)?;
-            Ok(held.is_some_and(|held| !held.has_expired(node.expiry_time())))
+            let now = node.shared.store.majority.for_deletion(node.now());
+            Ok(held.is_some_and(|held| !held.has_expired(now)))
         });
         look.await
     }

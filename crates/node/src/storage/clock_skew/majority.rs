@@ -12,28 +12,38 @@
 //! local time. A result within the skew limit of the local time is replaced by the local time, so
 //! that short TTLs stay exact.
 //!
+//! A node without peers has only its own clock. If that is far ahead at a start, the engine does not
+//! confirm it, and earlier data is deleted only by the confirmed time (see `probation`).
+//!
 //! # Invariants
 //! The numbers in parentheses refer to `docs/internals/invariants.md`.
 //!
 //! - `majority-1` (19): expired data is deleted only once a majority has reached its deadline. A
 //!   member that has sampled none of its peers since it started deletes nothing.
 //! - `majority-2` (19): a TTL starts at a time that a majority has not passed.
+//! - `majority-3` (19): no read returns a value whose deadline a majority is known to have reached.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use ringwood_env::{Clock, UnixMillis};
+use ringwood_lsm::StoreClock;
 use ringwood_strong::injected_bugs::{Plant, is_planted};
 
 use super::PeerClockOffset;
+use super::probation::Probation;
+use crate::injected_bugs as node_bugs;
 
 /// Bounds on the true time, which hold while only a minority of the clocks is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MajorityTime {
-    /// A majority has reached this time, so data whose deadline is not later may be deleted. It is
-    /// 0 until a peer has reported its time.
+    /// Data whose deadline is not later may be deleted. This equals `reached`, except on a node
+    /// without peers that has started far ahead of its last write.
+    pub confirmed: UnixMillis,
+    /// A majority has reached this time, so data whose deadline is not later has expired. It is 0
+    /// until a peer has reported its time.
     pub reached: UnixMillis,
     /// A majority has not passed this time, so a new TTL starts here. It is at least `reached`.
     pub latest: UnixMillis,
@@ -49,7 +59,11 @@ pub(crate) struct MajorityClock {
     /// `None` until a peer has been sampled.
     limits: ArcSwapOption<Limits>,
     /// The latest time that a majority was seen to have reached.
-    confirmed: AtomicU64,
+    agreed: AtomicU64,
+    /// Set once the engine is open.
+    engine: OnceLock<StoreClock>,
+    /// Confirms the local time while the node is alone.
+    pub(crate) probation: Probation,
 }
 
 /// The ranges to which the peers confine each field of [`MajorityTime`]. Within a range, the local
@@ -68,8 +82,20 @@ impl MajorityClock {
             max_skew,
             is_alone: AtomicBool::new(false),
             limits: ArcSwapOption::empty(),
-            confirmed: AtomicU64::new(0),
+            agreed: AtomicU64::new(0),
+            engine: OnceLock::new(),
+            probation: Probation::default(),
         }
+    }
+
+    /// Connects the clock of the engine, which knows how much of the local time is confirmed.
+    pub(crate) fn connect(&self, engine: StoreClock) {
+        self.engine.get_or_init(|| engine);
+    }
+
+    /// Returns whether the local clock is the only one in the cluster.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.is_alone.load(Ordering::Acquire)
     }
 
     /// Takes the number of the other members, and one sample of each that has responded.
@@ -108,39 +134,51 @@ impl MajorityClock {
     /// Records the time that a majority has reached. Call this before the samples change.
     pub(crate) fn confirm(&self, own: UnixMillis) {
         // A node that is about to join is alone too, and no peer has checked its clock.
-        if !self.is_alone.load(Ordering::Acquire) {
-            (self.confirmed).fetch_max(self.for_deletion(own), Ordering::Relaxed);
+        if !self.is_alone() {
+            (self.agreed).fetch_max(self.time(own).reached, Ordering::Relaxed);
         }
     }
 
     /// Returns the bounds at the local time `own`.
     #[inline]
     pub(crate) fn time(&self, own: UnixMillis) -> MajorityTime {
-        let (reached, latest) = (0, own);
-        self.known(own).unwrap_or(MajorityTime { reached, latest })
+        self.known(own).unwrap_or(MajorityTime {
+            confirmed: 0,
+            reached: 0,
+            latest: own,
+        })
     }
 
     /// INVARIANT majority-1: returns the latest time up to `own` that a majority has reached.
     pub(crate) fn for_deletion(&self, own: UnixMillis) -> UnixMillis {
-        self.time(own).reached.min(own)
+        self.time(own).confirmed.min(own)
     }
 
-    /// Like [`for_deletion`](Self::for_deletion), but returns `own` while no peer has been sampled.
-    /// Hiding a value destroys nothing, and a restart must not reveal all expired values. Neither
-    /// must a peer whose clock falls back, so a confirmed time holds unless a majority contradicts it.
+    /// INVARIANT majority-3: returns the time that a majority has reached, even if it is after `own`.
+    ///
+    /// Returns `own` while no peer has been sampled. Hiding a value destroys nothing, and a restart
+    /// must not reveal all expired values. Neither must a peer whose clock falls back, so an agreed
+    /// time holds unless a majority contradicts it.
     #[inline]
     pub(crate) fn for_reads(&self, own: UnixMillis) -> UnixMillis {
         self.known(own).map_or(own, |time| {
-            let confirmed = self.confirmed.load(Ordering::Relaxed).min(time.latest);
-            time.reached.max(confirmed).min(own)
+            if node_bugs::is_planted(node_bugs::Plant::SlowClockServesExpired) {
+                return time.reached.min(own);
+            }
+            let agreed = self.agreed.load(Ordering::Relaxed).min(time.latest);
+            time.reached.max(agreed)
         })
     }
 
     #[inline]
     fn known(&self, own: UnixMillis) -> Option<MajorityTime> {
-        if self.is_alone.load(Ordering::Acquire) || is_planted(Plant::ExpiryByOwnClock) {
-            let (reached, latest) = (own, own);
-            return Some(MajorityTime { reached, latest });
+        if self.is_alone() || is_planted(Plant::ExpiryByOwnClock) {
+            let engine = self.engine.get().filter(|_| self.is_alone());
+            return Some(MajorityTime {
+                confirmed: engine.map_or(own, |engine| engine.confirmed(own)),
+                reached: own,
+                latest: own,
+            });
         }
         let limits = self.limits.load();
         let limits = limits.as_deref()?;
@@ -153,8 +191,10 @@ impl MajorityClock {
                 false => time,
             }
         };
+        let reached = confine(limits.reached);
         Some(MajorityTime {
-            reached: confine(limits.reached),
+            confirmed: reached,
+            reached,
             latest: confine(limits.latest),
         })
     }
@@ -197,6 +237,15 @@ mod tests {
         assert_eq!(clock.for_reads(9100), 9000);
         clock.set(2, [slow, slow]);
         assert_eq!(clock.for_reads(9100), 1000);
+    }
+
+    #[test]
+    fn majority_3_slow_member_hides_by_the_time_of_its_peers() {
+        let slow = clock(500, 2, &[9000, 9000]);
+        assert_eq!(
+            (slow.for_reads(1000), slow.for_deletion(1000)),
+            (9000, 1000)
+        );
     }
 
     #[test]

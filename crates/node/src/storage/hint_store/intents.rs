@@ -13,6 +13,9 @@
 //! - The *floor*, which is the lowest promise of all data nodes. Replicas reject intents at or
 //!   below it, and purge no tombstone above it.
 //!
+//! `reset-clock` lowers both marks. Other nodes may still rely on the old fence, so the store keeps
+//! it as the *withdrawn* fence. It accepts no intent up to there until it knows the marks of all nodes.
+//!
 //! # Invariants
 //! The numbers in parentheses refer to `docs/internals/invariants.md`.
 //!
@@ -23,7 +26,7 @@
 //! # Format
 //! Keyspace `hints`, under the node id 0, which no hint queue has; numbers in keys are big-endian:
 //! ```text
-//! 0 u64                                      → fence u64 | floor u64
+//! 0 u64                                      → fence u64 | floor u64 [| withdrawn fence u64]
 //! 0 u64 | partition u16 | time u64 | id u64  → PeerRequest
 //! ```
 //! `time` is the earliest timestamp in the intent, and `id` is random. The queues of a partition
@@ -83,6 +86,8 @@ struct State {
     durable: Marks,
     /// The fence that new intents must exceed. It is raised before the durable fence.
     fence: Hlc,
+    /// The fence before a reset of the clock, or zero. New intents must exceed it too.
+    withdrawn: Hlc,
     /// Counts the writes to all queues.
     changes: u64,
 }
@@ -137,9 +142,10 @@ pub(crate) struct IntentPage {
 impl IntentStore {
     /// Loads the marks, and reads all intents to build the summaries.
     pub(super) fn open(db: Db, system: Keyspace, keyspace: Keyspace) -> Result<Self, Error> {
-        let (durable, are_marks_moved) = load_marks(&system, &keyspace)?;
+        let ((durable, withdrawn), are_marks_moved) = load_marks(&system, &keyspace)?;
         let mut state = State {
             durable,
+            withdrawn,
             fence: durable.fence,
             ..State::default()
         };
@@ -192,7 +198,9 @@ impl IntentStore {
             "intents-1: new intents exceed every fence that was promised"
         );
         // INVARIANT intents-1: an intent at or below the fence could break an earlier promise.
-        if state.durable.floor == Hlc::ZERO || time <= state.fence || !may_hold() || !has_room() {
+        let is_promised = time <= state.fence
+            || time <= state.withdrawn && !is_planted(Plant::WithdrawnFenceIgnored);
+        if state.durable.floor == Hlc::ZERO || is_promised || !may_hold() || !has_room() {
             return Ok(None);
         }
         let mut batch = Batch::new();
@@ -335,6 +343,23 @@ impl IntentStore {
         Ok(())
     }
 
+    /// Returns whether other nodes may rely on a higher fence than this node has.
+    pub(crate) fn has_withdrawn_fence(&self) -> bool {
+        let state = self.lock();
+        state.withdrawn > state.durable.fence
+    }
+
+    /// Replaces the withdrawn fence with `highest`, the highest fence of all data nodes. Durable on
+    /// return.
+    pub(crate) fn replace_withdrawn_fence(&self, highest: Hlc) -> Result<(), Error> {
+        self.raise(Marks {
+            fence: highest,
+            floor: Hlc::ZERO,
+        })?;
+        self.lock().withdrawn = Hlc::ZERO;
+        self.rewrite_marks()
+    }
+
     /// Stores the marks again, because their record may be damaged. Durable on return.
     pub(super) fn rewrite_marks(&self) -> Result<(), Error> {
         let _raising = self.raising.lock().unwrap_or_else(PoisonError::into_inner);
@@ -358,11 +383,9 @@ impl IntentStore {
     /// The caller holds `raising`.
     fn write_marks(&self, marks: Marks) -> Result<(), Error> {
         let is_moved = self.are_marks_moved.load(Ordering::Relaxed);
-        write_marks(
-            &self.db,
-            marks_key(&self.system, &self.keyspace, is_moved),
-            marks,
-        )
+        let withdrawn = self.lock().withdrawn;
+        let key = marks_key(&self.system, &self.keyspace, is_moved);
+        write_marks(&self.db, key, marks, withdrawn)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -421,13 +444,14 @@ impl Queue {
 /// only exception to `intents-2`.
 ///
 /// The floor restarts from its lowest value, because other nodes may hold intents from before `now`.
+/// The old fence stays as the withdrawn one, because other nodes may not have been reset.
 pub(crate) fn reset_intent_marks(
     db: &Db,
     system: &Keyspace,
     hints: &Keyspace,
     now: UnixMillis,
 ) -> Result<(), Error> {
-    let (Marks { fence, floor }, is_moved) = load_marks(system, hints)?;
+    let ((Marks { fence, floor }, withdrawn), is_moved) = load_marks(system, hints)?;
     let is_ahead =
         |time: Hlc| Duration::from_millis(time.millis().saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;
     if !is_ahead(fence) {
@@ -438,12 +462,10 @@ pub(crate) fn reset_intent_marks(
     } else {
         floor
     };
+    let withdrawn = withdrawn.max(fence);
     let fence = Hlc::at(now).max(floor);
-    write_marks(
-        db,
-        marks_key(system, hints, is_moved),
-        Marks { fence, floor },
-    )
+    let key = marks_key(system, hints, is_moved);
+    write_marks(db, key, Marks { fence, floor }, withdrawn)
 }
 
 /// Returns whether the latest marks are outside all damage, so that its removal cannot lower them.
@@ -451,8 +473,8 @@ pub(crate) fn can_read_intent_marks(system: &Keyspace, hints: &Keyspace) -> bool
     load_marks(system, hints).is_ok()
 }
 
-/// Returns the stored marks, and whether they have moved to `system`.
-fn load_marks(system: &Keyspace, hints: &Keyspace) -> Result<(Marks, bool), Error> {
+/// Returns the stored marks with the withdrawn fence, and whether they have moved to `system`.
+fn load_marks(system: &Keyspace, hints: &Keyspace) -> Result<((Marks, Hlc), bool), Error> {
     let moved = system.get(MOVED_MARKS)?;
     let is_moved = moved.is_some();
     let stored = if is_moved { moved } else { hints.get(&MARKS)? };
@@ -472,10 +494,18 @@ fn marks_key<'a>(
     }
 }
 
-fn write_marks(db: &Db, (keyspace, key): (&Keyspace, &[u8]), marks: Marks) -> Result<(), Error> {
+fn write_marks(
+    db: &Db,
+    (keyspace, key): (&Keyspace, &[u8]),
+    marks: Marks,
+    withdrawn: Hlc,
+) -> Result<(), Error> {
     let mut value = Writer::new();
     value.u64(marks.fence.to_bits());
     value.u64(marks.floor.to_bits());
+    if withdrawn > marks.fence {
+        value.u64(withdrawn.to_bits());
+    }
     // Tombstone GC depends on the marks, and a full disk depends on tombstone GC.
     let mut batch = Batch::new().allow_on_full_disk();
     batch.put(keyspace.id(), key, &value.into_vec())?;
@@ -504,10 +534,11 @@ fn split(key: &[u8]) -> Option<(PartitionId, Hlc)> {
     ))
 }
 
-fn read_marks(stored: &[u8]) -> Option<Marks> {
+fn read_marks(stored: &[u8]) -> Option<(Marks, Hlc)> {
     let mut reader = Reader(stored);
-    Some(Marks {
+    let marks = Marks {
         fence: Hlc::from_bits(reader.u64()?),
         floor: Hlc::from_bits(reader.u64()?),
-    })
+    };
+    Some((marks, Hlc::from_bits(reader.u64().unwrap_or(0))))
 }

@@ -79,8 +79,7 @@ impl PartitionStore {
             return Err(Rejection::Stale);
         }
         // Other replicas may purge a value once a majority has reached its expiry time.
-        let own = self.db.now();
-        let expired_by = (self.majority.for_reads(own)).max(self.majority.time(own).reached);
+        let expired_by = self.majority.for_reads(self.db.now());
         // INVARIANT extend-1: an extension of a deleted or expired version could bring its value
         // back.
         let is_live = |one: &&Sibling| one.kind == Kind::Live && !one.is_dead(expired_by);

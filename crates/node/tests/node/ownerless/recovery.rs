@@ -52,11 +52,54 @@ fn reset_clock_enables_ownerless_writes_again() {
     outage.settle();
     (0..5).for_each(|at| restart_at(&mut outage, at, START + 60_000, true));
     outage.cluster.tell_all();
+    outage.settle();
     outage.down = REPLICAS;
     outage.put(3, "key", "value").unwrap();
     outage.down = &[];
     outage.settle();
     assert_eq!(outage.get("key").as_deref(), Some("value"));
+}
+
+/// Returns a cluster that has run a day ahead. Only the holders were reset, and the replicas are down.
+fn reset_on_the_holders_only() -> Outage {
+    let mut outage = Outage::new();
+    (0..5).for_each(|at| restart_at(&mut outage, at, START + DAY_MS, false));
+    outage.cluster.tell_all();
+    outage.put(0, "earlier", "value").unwrap();
+    outage.settle();
+    (0..5).for_each(|at| restart_at(&mut outage, at, START + 60_000, at >= 3));
+    outage.cluster.tell_all();
+    outage.down = REPLICAS;
+    outage
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn holder_that_ignores_its_withdrawn_fence_loses_an_acknowledged_intent() {
+    use ringwood_node::plant::{Plant, plant};
+
+    let mut outage = reset_on_the_holders_only();
+    plant(Some(Plant::WithdrawnFenceIgnored));
+    let put = outage.put(3, "key", "value");
+    plant(None);
+    put.unwrap();
+    outage.down = &[];
+    outage.settle();
+    assert_eq!((outage.intents(), outage.get("key")), (vec![0; 5], None));
+}
+
+/// The replicas keep their floor in the future, and would discard the intent as obsolete.
+#[test]
+fn intents_1_holder_that_alone_was_reset_acknowledges_no_intent() {
+    let mut outage = reset_on_the_holders_only();
+    for _ in 0..2 {
+        let put = outage.put(3, "key", "value");
+        assert_fails(put, Outcome::NotApplied, "no replica accepted the write");
+        // The holders poll the other nodes in vain, and keep the old fence across a restart.
+        outage.settle();
+        (3..5).for_each(|at| outage.cluster.nodes[at].restart());
+        outage.cluster.tell_all();
+    }
 }
 
 /// `ringwood recover` makes a holder the sole replica of every partition.

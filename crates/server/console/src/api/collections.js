@@ -33,12 +33,15 @@ export async function readElements({ namespace, key }, { start, search }, signal
       query,
       signal,
     });
+    const partEnd = end + part.elements.length;
     for (const element of part.elements) {
       if (rows.length === PAGE_SIZE) break;
       if (!search || textsOf(element).some((text) => text.toLowerCase().includes(needle)))
         rows.push({ position: end, element });
       end++;
     }
+    // Expired fields keep their positions, but are not listed.
+    if (end === partEnd) end += part.expired ?? 0;
     if (!search || rows.length === PAGE_SIZE || end >= part.length || parts === SEARCH_PARTS)
       return { part, rows, start, end };
   }

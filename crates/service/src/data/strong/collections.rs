@@ -67,6 +67,9 @@ pub struct CollectionPage {
     pub part: CollectionPart,
     /// The number of elements in the whole collection.
     pub length: u64,
+    /// The number of expired fields that `part` leaves out. They keep their positions until a write
+    /// reclaims them, so that positions change only with the revision.
+    pub expired: u64,
     /// The revision of the collection's latest change.
     pub revision: Revision,
 }
@@ -112,6 +115,17 @@ impl Strong<'_> {
                 self.read_part(context, shard, key, range, Some(cut)).await
             }
         }
+    }
+
+    /// Leaves the expired fields of a hash out of `page`.
+    pub(crate) fn without_expired(self, mut page: CollectionPage) -> CollectionPage {
+        if page.part.kind == CollectionType::Hash {
+            let now = self.node().expiry_time();
+            let stored = page.part.elements.len();
+            page.part.elements.retain(|field| !field.has_expired(now));
+            page.expired += (stored - page.part.elements.len()) as u64;
+        }
+        page
     }
 
     async fn read_part(
@@ -325,6 +339,7 @@ fn page_of(results: &[OpResult]) -> Result<Option<CollectionPage>> {
             expires_at: part.expires_at,
         },
         length,
+        expired: 0,
         revision: record.revision,
     }))
 }

@@ -328,6 +328,7 @@ impl Cluster {
         let now = Now {
             wall: self.now.micros() / 1000,
             uncertainty_ms: 0,
+            presumed_ms: 0,
             monotonic: self.now,
         };
         let mut out = Output::default();

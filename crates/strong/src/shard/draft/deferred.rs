@@ -112,7 +112,7 @@ impl Draft<'_> {
         };
         let mut len = 0;
         for key in keys {
-            let record = self.get(&key)?;
+            let record = self.get_stored(&key)?;
             let Some(record) = record.filter(|record| deletion.covers(&key, record)) else {
                 continue;
             };

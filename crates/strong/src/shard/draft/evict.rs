@@ -88,7 +88,7 @@ impl Draft<'_> {
             // INVARIANT eviction-1: keep a victim that was read or written after the census, because the
             // evictor chose it from outdated information.
             if self.environment.recency.used_at(&victim.key) <= victim.used_at
-                && let Some(record) = self.get(&victim.key)?
+                && let Some(record) = self.get_stored(&victim.key)?
                 && record.revision == victim.revision
             {
                 self.delete(&victim.key, (&record).into(), DeleteCause::Requested)?;

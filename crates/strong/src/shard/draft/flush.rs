@@ -106,7 +106,7 @@ impl Draft<'_> {
         let mut keys = Vec::new();
         let mut next = None;
         let mut len = 0;
-        self.visit(&KeyRange { start, end: None }, |key, found| {
+        let select = |key: &[u8], found: Option<Footprint>| {
             let key_len = found.map_or(DELETED_KEY_LEN, |found| {
                 deletion_size(1, key.len()) + found.flushed_len(entry_len_max)
             });
@@ -117,7 +117,8 @@ impl Draft<'_> {
             len += key_len;
             keys.extend(found.map(|found| (Bytes::copy_from_slice(key), found)));
             Ok(ControlFlow::Continue(()))
-        })?;
+        };
+        self.with_hidden(|draft| draft.visit(&KeyRange { start, end: None }, select))?;
         Ok(Selection { keys, next })
     }
 

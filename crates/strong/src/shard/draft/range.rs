@@ -112,6 +112,9 @@ impl Draft<'_> {
             self.count_visit()?;
             if let Some(record) = view.load(None, key, seen, needs_value)? {
                 view.spend(record.value.len())?;
+                if self.environment.hides(&record) {
+                    return Ok(ControlFlow::Continue(()));
+                }
                 if record.is_overdue(self.environment.now)
                     && self.overdue.len() < limits::RANGE_KEYS_MAX
                 {
@@ -248,6 +251,10 @@ impl Draft<'_> {
                     view.load(at, key, seen, !is_complete && selection.needs_values())?
             {
                 view.spend(record.value.len())?;
+                if at.is_none() && self.environment.hides(&record) {
+                    selection.count -= 1;
+                    return Ok(ControlFlow::Continue(()));
+                }
                 if at.is_none()
                     && record.is_overdue(self.environment.now)
                     && overdue_len < limits::RESULTS_LEN_MAX

@@ -234,6 +234,9 @@ impl Store for ShardStore<'_, '_> {
 
     fn delete(&mut self, key: &Bytes) -> Result<bool, Halt> {
         let Some(current) = self.record(key)? else {
+            if !self.program.is_read_only {
+                self.draft.delete_hidden(key)?;
+            }
             return Ok(false);
         };
         self.remove(key, &current).map(|()| true)

@@ -60,7 +60,7 @@ pub(in crate::shard) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<
     let mut listed = Vec::new();
     let mut values_len = 0;
     for key in attached {
-        if let Some(record) = draft.get(&key)?
+        if let Some(record) = draft.get_stored(&key)?
             && record.lease == Some(lease)
         {
             values_len += record.value.len();

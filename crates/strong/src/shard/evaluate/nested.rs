@@ -156,12 +156,12 @@ impl Run<'_, '_> {
     fn delete(&mut self, range: &KeyRange, wants_previous: bool) -> Result<StepResult, Halt> {
         self.draft.check_not_deferred(range)?;
         let listed = match range.only_key() {
-            Some(key) => Ok(Vec::from_iter(
-                self.draft
-                    .get_and_keep(key)?
-                    .map(|record| (key.clone(), (&record).into())),
-            )),
-            None => self.draft.list(range),
+            Some(key) => {
+                let record = self.draft.with_hidden(|draft| draft.get_and_keep(key))?;
+                let found = record.map(|record| (key.clone(), (&record).into()));
+                Ok(Vec::from_iter(found))
+            }
+            None => self.draft.with_hidden(|draft| draft.list(range)),
         };
         let is_large = match &listed {
             Ok(listed) => !self.draft.has_room_for(listed),

@@ -128,8 +128,12 @@ impl Server<'_> {
     }
 
     /// Responds with the page that a job has read, unless the page has overdue keys.
-    pub(super) fn page_read(&mut self, mut task: Task, page: Result<Page, Error>) {
+    pub(super) fn page_read(&mut self, mut task: Task, mut page: Result<Page, Error>) {
         let Some((id, _)) = task.caller else { return };
+        if let (Ok(page), Some(protected)) = (&mut page, self.turn.protected()) {
+            let now = self.turn.context.now.wall;
+            (page.items).retain(|item| !protected.hides(&item.record, now));
+        }
         let (mut page, work) = match (page, &mut task.work) {
             (Err(error), _) => return self.turn.respond(id, Err(error), Barrier::None),
             (Ok(page), Work::Scan(work)) => (page, work),

@@ -115,7 +115,7 @@ impl Server<'_> {
         self.turn.accept(swept.changes);
         let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
         match swept.result {
-            Ok(next) => timers.finish_sweep(now, &plan, next),
+            Ok(swept) => timers.finish_sweep(now, &plan, swept),
             Err(error) => {
                 tracing::warn!(%error, "cannot delete expired keys; trying again");
                 timers.retry_sweep(now);

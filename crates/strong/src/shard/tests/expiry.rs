@@ -285,3 +285,56 @@ fn lock_passes_to_a_live_lease_with_a_greater_token() {
     assert!(matches!(next, Ok(OpResult::Locked { token: next }) if next > token));
     assert!(!shard.transact(fenced).unwrap().succeeded());
 }
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+/// Returns a shard whose keys `a`, `b` and `c` last an hour, after a restart a year ahead.
+fn restarted_a_year_ahead() -> Replicas {
+    let mut shard = Replicas::new();
+    let puts = ["a", "b", "c"].map(|key| expiring(key, 3_600_000));
+    shard.transact(all(puts)).unwrap();
+    shard.context.now.wall += YEAR_MS;
+    shard.context.now.presumed_ms = YEAR_MS;
+    shard.restart();
+    shard.wait(30_000);
+    shard
+}
+
+#[test]
+fn unconfirmed_time_hides_earlier_keys_until_the_clock_is_corrected() {
+    let mut shard = restarted_a_year_ahead();
+    assert_eq!(shard.get("a"), None);
+    assert_eq!(shard.scan(true, first(10)).unwrap().items.len(), 0);
+    assert_eq!(deletes(&shard), []);
+    // The reclaimer of large values must still find the key.
+    let (key, time) = (bytes("a"), 0);
+    let fenced = shard.run(Operation::Fence { key, time });
+    assert!(matches!(fenced, Ok(OpResult::Got { record: Some(_) })));
+
+    shard.run(put("b", "new")).unwrap();
+    let deleted = shard.run(Operation::Delete { key: bytes("c") });
+    assert_eq!(deleted, Ok(OpResult::Deleted { keys: 0 }));
+    shard.context.now.wall -= YEAR_MS;
+    shard.context.now.presumed_ms = 0;
+    assert!(shard.get("a").is_some());
+    assert_eq!(shard.get("b").unwrap().version, 1);
+    assert_eq!(shard.get("c"), None);
+
+    shard.wait(3_600_000);
+    shard.commit();
+    assert_eq!(shard.follower.usage().keys, 1);
+}
+
+#[test]
+fn unconfirmed_time_deletes_new_keys_on_time_and_earlier_keys_after_its_confirmation() {
+    let mut shard = restarted_a_year_ahead();
+    shard.run(expiring("new", 100)).unwrap();
+    shard.wait(200);
+    assert_eq!(deletes(&shard), [(bytes("new"), DeleteCause::Expired)]);
+
+    shard.context.now.presumed_ms = 0;
+    shard.wait(11_000);
+    shard.commit();
+    assert_eq!(shard.follower.usage(), Usage::default());
+    assert_eq!(shard.leader.next_deadline(), None);
+}

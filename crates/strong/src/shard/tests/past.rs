@@ -681,3 +681,25 @@ fn range_read_across_shards_counts_only_its_final_items_towards_the_size_limit()
             }
     );
 }
+
+#[test]
+fn window_3_unconfirmed_time_neither_deletes_versions_nor_dates_later_ones() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let mut shard = Replicas::with_past();
+    shard.run(put("k", "1")).unwrap();
+    shard.run(put("k", "2")).unwrap();
+    shard.wait(KEEP_MS / 2);
+    shard.run(put("k", "3")).unwrap();
+    let floor = |shard: &Replicas| shard.leader.tenure.timers.past.window().unwrap().floor;
+    let (before, right) = (floor(&shard), shard.context.now.wall);
+    shard.context.now.wall += YEAR_MS;
+    shard.context.now.presumed_ms = YEAR_MS;
+    shard.restart();
+    shard.wait(KEEP_MS / 2);
+    assert_eq!(floor(&shard), before);
+    assert!(shard.leader.tenure.timers.past.clock() <= right + KEEP_MS / 2);
+
+    shard.context.now.presumed_ms = 0;
+    shard.wait(2 * KEEP_MS + 20_000);
+    assert!(floor(&shard).revision > before.revision);
+}

@@ -255,20 +255,22 @@ impl Recorder {
             None if may_delete => return self.stop(),
             _ => {}
         }
-        if closing_time(&window).is_some_and(|time| time <= at.time)
+        // All later entries inherit the time of the end, so only a write logs an unconfirmed time.
+        let time = context.now.confirmed().max(self.clock);
+        if closing_time(&window).is_some_and(|closing| closing <= time)
             && let Some(period) = window.periods.last_mut()
         {
             // INVARIANT last-change-1: the end becomes the floor when the period is deleted. End at the
             // last change, so that the revision that etcd's clients were given stays readable.
             period.end = Some(Point {
                 revision: self.changes.last().unwrap_or(context.last_index),
-                ..at
+                time,
             });
             period.closed_by = context.now.latest().max(at.time);
             period.bytes += mem::take(&mut self.uncounted);
         }
         if may_delete {
-            prune(&mut window, context.now.wall, &mut effects);
+            prune(&mut window, context.now.confirmed(), &mut effects);
         }
         if self.window.as_ref() != Some(&window) {
             self.adopt(Some(window));
@@ -344,7 +346,13 @@ impl Recorder {
             .periods
             .iter()
             .filter_map(|period| expiry(window, period));
-        let next = expiries.chain(closing_time(window)).min();
+        // Periods close and expire by the confirmed time, which can be behind `now.wall`.
+        let confirmed_at = |time: UnixMillis| time.saturating_add(now.presumed_ms);
+        let closing = closing_time(window).map(|time| match time <= self.clock {
+            true => time,
+            false => confirmed_at(time),
+        });
+        let next = expiries.map(confirmed_at).chain(closing).min();
         let due = next.map(|time| now.monotonic.after(wait_until(now, time).max(REVIEW_PAUSE)));
         self.review_at = due.into_iter().chain(self.review_at).min();
     }

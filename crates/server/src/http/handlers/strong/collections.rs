@@ -65,6 +65,7 @@ async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
         kind: *kind,
         revision: page.revision.to_string(),
         length: page.length,
+        expired: (page.expired > 0).then_some(page.expired),
         offset,
         elements: elements.collect::<Result<_>>()?,
         encoding,
