@@ -181,10 +181,11 @@ fn member_that_missed_the_demand_serves() -> bool {
     let mut world = cluster(5, 3);
     world.run_until(World::is_complete);
     restart(&mut world, 2, tokens());
+    world.run_until(|world| demands(world, 0).offered() == tokens());
     world.machines[2].up = None;
     restart(&mut world, 0, tokens());
     restart(&mut world, 1, tokens());
-    assert_eq!(demands(&world, 1).demanded(), tokens());
+    world.run_until(|world| demands(world, 1).demanded() == tokens());
 
     world.protections.insert(2, NONE);
     world.restart(2);
