@@ -399,6 +399,10 @@ async fn open(
     let node =
         node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
     node.engine().set_memory_headroom(headroom);
+    let opened = node.clone();
+    spawn_blocking(move || opened.skip_generations_of_checkpoint())
+        .await?
+        .with_context(|| format!("cannot start from {}", data_dir.display()))?;
     wait_for_clock(&node).await;
     if let Some(joining) = &mut joining {
         joining.record_start(&node).await?;

@@ -121,7 +121,7 @@ fn verify_finds_a_corrupt_shard_and_repair_names_its_keys_and_skips_revisions() 
     assert_eq!(offline("verify", &copy).code, 0);
     let node = Server::start(&copy);
     let before = next_revision(&node);
-    assert_eq!(before >> 32, 1, "a checkpoint skips revisions");
+    assert_eq!(before >> 48, 34, "a checkpoint skips generations");
     assert_eq!(node.stop(), Some(0));
 
     let files = fs::read_dir(&copy)
@@ -139,5 +139,5 @@ fn verify_finds_a_corrupt_shard_and_repair_names_its_keys_and_skips_revisions() 
 
     let node = Server::start(&copy);
     assert!((KEYS / 2..KEYS).contains(&count_keys(&node)));
-    assert_eq!(next_revision(&node) >> 32, 2);
+    assert_eq!(next_revision(&node) >> 32, (before >> 32) + 1);
 }

@@ -119,6 +119,15 @@ impl EtcdRevisions {
         }
     }
 
+    /// Accounts for a start from a checkpoint, after which the original node may have used any name.
+    pub(crate) fn skip_all_names(&mut self) {
+        let margin = Self::margin(Generation::DEFAULT_MARGIN);
+        self.forgotten += margin;
+        for history in self.names.values_mut() {
+            history.seen += margin;
+        }
+    }
+
     /// Returns the maps in use, each with the id and the `etcd_lift` of its namespace.
     pub fn in_use(&self) -> impl Iterator<Item = ((u32, u16), &RevisionMap)> {
         let users = self.names.values().filter_map(|history| history.user);

@@ -5,6 +5,7 @@
 //! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
 //! The first key index adds another.
 
+mod checkpoint;
 mod damage;
 
 use std::path::Path;

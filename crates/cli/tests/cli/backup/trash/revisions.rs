@@ -7,8 +7,8 @@ use ringwood_testkit::http;
 use serde_json::{Value, json};
 
 use super::super::{Site, get};
-use crate::cluster::{start_nodes, wait_until};
-use crate::support::Server;
+use crate::cluster::{free_address, start_nodes, wait_until};
+use crate::support::{Server, ringwood, run};
 
 const NAMES: [&str; 2] = ["a", "b"];
 /// Enough keys to reach each of four shards.
@@ -229,4 +229,81 @@ fn undrop_renews_the_shards_while_a_voter_is_down() {
     site.run(&first, "cluster can-stop n1 --wait");
     drop(second);
     clients.check(&third, "a");
+}
+
+#[test]
+#[ignore = "slow"]
+fn checkpoint_continues_above_the_later_generations_of_its_original() {
+    let site = Site::new();
+    let start = |name: &str| {
+        let etcd = free_address();
+        let flags = ["--partitions=8", "--etcd-listen", &etcd];
+        let node = Server::start_with(&site.path(name), &flags);
+        (node, format!("http://{etcd}"))
+    };
+    let etcd_put = |url: &str| {
+        let put = || {
+            http::call(
+                "POST",
+                url,
+                "/v3/kv/put",
+                r#"{"key":"aw==","value":"dg=="}"#,
+            )
+        };
+        wait_until("the port serves", || put().is_ok());
+        number(&serde_json::from_str::<Value>(&put().unwrap()).unwrap()["header"]["revision"])
+    };
+    let data = site.path("node");
+    let (node, etcd) = start("node");
+    for command in ["create a", "create b", "create c"] {
+        site.run(&node, &format!("namespace {command} --mode strong"));
+    }
+    call(&node, "PUT", "/v1/namespaces/a/kv/key", "7");
+    site.run(&node, "namespace drop c --yes");
+    etcd_put(&etcd);
+    let (from, to) = (data.display(), site.path("online"));
+    site.run(&node, &format!("checkpoint {from} {}", to.display()));
+    assert_eq!(node.stop(), Some(0));
+    run(ringwood(&["checkpoint"]).args([&data, &site.path("offline")])).assert_ok();
+
+    let (node, etcd) = start("node");
+    assert_eq!(lock(&node, "a", "first").1 >> 48, 0);
+    site.back_up(&node);
+    for command in [
+        "restore URL -n b --overwrite --yes",
+        "namespace drop b --yes",
+        "namespace create b --mode strong",
+        "namespace drop a --yes",
+        "namespace create a --mode strong",
+        "namespace create c --mode strong",
+        "namespace create d --mode strong",
+        "namespace drop d --yes",
+        "namespace create d --mode strong",
+        "namespace drop etcd --purge --yes",
+    ] {
+        site.run(&node, command);
+    }
+    let tokens = ["a", "b", "c", "d"].map(|name| (name, lock(&node, name, "lock").1));
+    let shown = etcd_put(&etcd);
+    drop(node);
+
+    for checkpoint in ["online", "offline"] {
+        run(ringwood(&["verify"]).arg(site.path(checkpoint))).assert_ok();
+        let (mut node, etcd) = start(checkpoint);
+        site.run(&node, "namespace undrop c");
+        site.run(&node, "namespace create d --mode strong");
+        for (name, earlier) in tokens {
+            let token = lock(&node, name, "lock").1;
+            assert!(token > earlier, "{name} falls from {earlier} to {token}");
+        }
+        assert_eq!(call(&node, "GET", "/v1/namespaces/a/raw/key", ""), 7);
+        let revision = etcd_put(&etcd);
+        assert!((shown + 1..1 << 37).contains(&revision), "{revision}");
+
+        // Only the first start raises the generation, even if it ends in a crash.
+        let generation = lock(&node, "a", "before").1 >> 48;
+        node.kill();
+        node.restart();
+        assert_eq!(lock(&node, "a", "after").1 >> 48, generation);
+    }
 }
