@@ -694,7 +694,6 @@ fn window_3_unconfirmed_time_neither_deletes_versions_nor_dates_later_ones() {
     let (before, right) = (floor(&shard), shard.context.now.wall);
     shard.context.now.wall += YEAR_MS;
     shard.context.now.presumed_ms = YEAR_MS;
-    shard.restart();
     shard.wait(KEEP_MS / 2);
     assert_eq!(floor(&shard), before);
     assert!(shard.leader.tenure.timers.past.clock() <= right + KEEP_MS / 2);
