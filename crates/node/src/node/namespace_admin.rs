@@ -297,9 +297,14 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NamespaceInDoubt`] until the node is reopened. After any other error the
     /// namespace is unchanged.
     pub fn remove(self, name: &str) -> Result<(), NodeError> {
-        self.shared
-            .catalog
-            .drop(&self.shared.store, name, self.is_upgraded())?;
+        let NodeInner { catalog, store, .. } = self.shared;
+        let is_upgraded = self.is_upgraded();
+        if is_upgraded && catalog.find(name).is_ok() {
+            // An earlier release would leave the stored floors behind its own drops.
+            let format = NodeFormat::of(Feature::GenerationFloors);
+            self.shared.upgrade_format_for_shards(format)?;
+        }
+        catalog.drop(store, name, is_upgraded)?;
         self.shared.tokens().on_namespace_dropped();
         Ok(())
     }

@@ -202,6 +202,10 @@ impl Node {
                 // An earlier release would discard the entries at the end of a restore.
                 self.raise_format(NodeFormat::of(Feature::Trash))?;
             }
+            if after.supports(Feature::GenerationFloors) {
+                // An earlier release would leave the stored floors behind its own drops.
+                self.raise_format(NodeFormat::of(Feature::GenerationFloors))?;
+            }
             // An undrop sets fields of the policy that an earlier release may not know.
             let policies = after
                 .namespaces()

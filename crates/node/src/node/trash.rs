@@ -16,6 +16,7 @@ use ringwood_control::topology::{
 };
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Keyspace};
+use ringwood_strong::model as strong;
 use ringwood_types::NamespaceId;
 use ringwood_wire::Encoded;
 
@@ -191,12 +192,16 @@ impl Node {
     /// Durably raises the shards of a standalone node's namespace to `generation`. Blocks on disk I/O.
     ///
     /// # Errors
-    /// As [`change_trash_locally`](Self::change_trash_locally).
+    /// As [`change_trash_locally`](Self::change_trash_locally), or [`NodeError::Strong`] if a repair has
+    /// lost one of the shards.
     pub fn renew_locally(
         &self,
         id: NamespaceId,
         generation: Generation,
     ) -> Result<Result<(), Refused>, NodeError> {
+        if self.namespaces_with_lost_shards()?.contains(&id) {
+            return Err(strong::Error::lost_in_repair().into());
+        }
         self.change_topology_locally(None, &|before| {
             Ok(Ok(before.with_generation(id, generation)))
         })

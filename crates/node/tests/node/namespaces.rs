@@ -283,6 +283,9 @@ fn drop_with_unknown_outcome_blocks_the_namespace_until_restart() {
     let world = World::new();
     let namespace = world.create("n", Policy::default());
     world.set("n", "key", "value");
+    // The first drop raises the node format, and that write must not be the one that fails.
+    world.create("first", Policy::default());
+    world.node().namespace_admin().remove("first").unwrap();
     let broken = Failure::for_good(Class::Writes, 1, Fault::Io);
     world.disk.set_plan(FaultPlan::fail(broken));
     let failed = world.node().namespace_admin().remove("n").unwrap_err();

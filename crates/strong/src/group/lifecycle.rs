@@ -167,8 +167,7 @@ impl Group {
         let starting = |start| Copy::Starting(Box::new(start));
         self.copy = match stored {
             Some(record) if record.is_lost() && record.generation >= group.generation => {
-                let why = "the shard was lost in a repair; restore its namespace from a backup";
-                return Err(Error::Storage { why: why.into() });
+                return Err(Error::lost_in_repair());
             }
             Some(record) if self.is_current(&record) => {
                 let record = store.record(record.slot, &ReadOptions::default())?;
@@ -190,7 +189,7 @@ impl Group {
             Some(record) if !may_found || record.generation >= group.generation => {
                 Copy::Closed(Box::new(record))
             }
-            // INVARIANT renewal-3: a copy without the seal may lack writes, so it waits for a snapshot.
+            // INVARIANT shard-renewal-3: a copy without the seal may lack writes, so it waits for a snapshot.
             Some(record) if let Some(seal) = group.seal => {
                 match Start::renew(store, config, &record, seal)? {
                     Some(start) => starting(start),

@@ -233,6 +233,14 @@ impl Error {
         }
     }
 
+    /// Returns the error for a shard whose only copy a repair has lost.
+    #[must_use]
+    pub fn lost_in_repair() -> Self {
+        Self::Storage {
+            why: "the shard was lost in a repair; restore its namespace from a backup".into(),
+        }
+    }
+
     /// Returns whether the cause is corrupt data. Only the engine's message crosses the network.
     #[must_use]
     pub fn is_corruption(&self) -> bool {

@@ -137,3 +137,21 @@ fn shard_without_its_record_is_unavailable_until_it_is_restored() {
     assert_eq!(site.run(&node, "-n s get k").out, "v");
     wait_until("the warning ends", || !warns());
 }
+
+#[test]
+#[ignore = "slow"]
+fn undrop_does_not_serve_a_lost_shard_as_empty() {
+    let site = Site::new();
+    let node = site.node("data");
+    site.run(&node, "namespace create s --mode strong");
+    site.run(&node, "-n s put k v");
+    site.run(&node, "namespace drop s --yes");
+    // After a second holder of the name, the undrop must start a new generation.
+    site.run(&node, "namespace create s --mode strong");
+    site.run(&node, "namespace drop s --purge --yes");
+    repair_without(&site, node, "strong-log");
+
+    let undrop = site.node("copy").run(&["namespace", "undrop", "s"]);
+    undrop.assert_stderr("lost in a repair");
+    assert_ne!(undrop.code, 0);
+}

@@ -4,6 +4,8 @@
 //! of `default`. Each value tells whether its key was written before or after the index was built. The
 //! key `deleted` was deleted after the build, and `expiring` has a TTL of 100 years. The node was killed.
 
+use ringwood_control::topology::Release;
+use ringwood_node::{Node, NodeConfig};
 use ringwood_testkit::http;
 use serde_json::json;
 
@@ -41,12 +43,12 @@ fn a_node_of_release_0_18_0_scans_with_its_stored_key_index() {
 }
 
 #[test]
-fn configuration_holds_a_node_of_release_0_18_0_at_its_formats() {
+fn configuration_holds_a_node_at_the_formats_of_the_previous_release() {
     let directory = tempfile::tempdir().unwrap();
     unpack(FIXTURE, directory.path());
     let node = Server::start_with(&directory.path().join("data"), &["--hold-upgrade"]);
     let summary = get_json(&node, "/v1/cluster");
-    assert!(summary["upgrade_held"] == true && summary["peer_protocol"] == 16);
+    assert!(summary["upgrade_held"] == true && summary["peer_protocol"] == 17);
     assert!(!node.log().contains("came too late"));
 }
 
@@ -55,6 +57,11 @@ fn configuration_holds_a_node_of_release_0_18_0_at_its_formats() {
 fn held_node_flushes_more_versions_than_one_write_holds() {
     let (directory, redis) = (tempfile::tempdir().unwrap(), free_address());
     unpack(FIXTURE, directory.path());
+    // Set the hold as release 0.19.0 does.
+    let mut config = NodeConfig::new(directory.path().join("data"));
+    config.hold_upgrade = true;
+    config.previous_release = Release::of(16);
+    Node::open(config).unwrap().close().unwrap();
     let flags = ["--hold-upgrade", "--resp-listen", &redis];
     let node = Server::start_with(&directory.path().join("data"), &flags);
     let policy = "--mode strong --shards 2 --keep-versions 1h";
@@ -73,9 +80,8 @@ fn hold_1_configuration_does_not_hold_a_store_that_uses_a_new_feature() {
     unpack(FIXTURE, directory.path());
     let data = directory.path().join("data");
     let node = Server::start_with(&data, &[]);
-    let issuer = format!("--issuer sha256:{}", "ab".repeat(32));
-    let create = format!("token create app --role reader --certificate app {issuer}");
-    must(&node, &create);
+    must(&node, "namespace create locks --mode strong");
+    must(&node, "namespace drop locks --purge --yes");
     node.stop();
 
     let node = Server::start_with(&data, &["--hold-upgrade"]);

@@ -94,7 +94,7 @@ impl Node {
     }
 
     /// Returns the namespaces of which a repair has lost a shard. A new generation would serve it as empty.
-    fn namespaces_with_lost_shards(&self) -> Result<BTreeSet<NamespaceId>, NodeError> {
+    pub(crate) fn namespaces_with_lost_shards(&self) -> Result<BTreeSet<NamespaceId>, NodeError> {
         let db = self.engine();
         let (Ok(state), Ok(log)) = (db.keyspace(STATE_KEYSPACE), db.keyspace(LOG_KEYSPACE)) else {
             return Ok(BTreeSet::new());

@@ -150,7 +150,11 @@ fn undrop_ends_the_positions_of_a_namespace_with_a_feed() {
 /// Release 0.18.0 would otherwise open the directory, and report the new field of the policy as damage.
 #[test]
 fn undrop_of_a_strong_namespace_raises_the_node_format() {
-    let world = World::new();
+    let mut world = World::new();
+    // Without the hold, the drop would already raise the format for its generation floor.
+    crate::cluster_world::mark_as_old_store(world.node());
+    world.config.hold_upgrade = true;
+    world.restart();
     let policy = Policy {
         mode: Mode::Strong,
         ..Policy::default()
@@ -159,5 +163,5 @@ fn undrop_of_a_strong_namespace_raises_the_node_format() {
     assert_eq!(world.namespace("orders").policy().undrops, 1);
     let system = world.node().engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
-    assert!(!identity.starts_with(br#"{"format":13,"#));
+    assert!(identity.starts_with(br#"{"format":14,"#));
 }

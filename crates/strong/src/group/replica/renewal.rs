@@ -4,8 +4,9 @@
 //! voters, and the metadata group starts the next generation. Each voter that has the seal then founds that
 //! generation from its own copy (`founding`). The other members get snapshots.
 //!
-//! INVARIANT renewal-3: no entry after the seal changes the shard or the members. A later leader applies the
-//! seal before it would serve, and then only repeats the report.
+//! # Invariants
+//! - `shard-renewal-3`: no entry after the seal changes the shard or the members. A later leader applies the
+//!   seal before it would serve, and then only repeats the report.
 
 use std::time::Duration;
 
