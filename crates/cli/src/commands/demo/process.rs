@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use ringwood_cli_core::client::{Client, Probe};
 use ringwood_cli_core::outcome::UsageError;
+use ringwood_service::runtime::Joining;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::config::DefaultMode;
@@ -124,6 +125,10 @@ impl Node {
             command.args(["--join", &founders.join(",")]);
         } else if let Some(join) = self.join {
             command.args(["--join", &join.to_string()]);
+        } else if !self.data().is_dir() {
+            // The first node of a new demo may be the only one, so it must not wait for a second.
+            Joining::permit_new_cluster(&self.data())
+                .with_context(|| format!("cannot write to {}", self.data().display()))?;
         }
         // The user's `RINGWOOD_*` variables must not configure the nodes.
         for (name, _) in std::env::vars_os() {
