@@ -44,7 +44,7 @@ use crate::cluster::ClusterView;
 use crate::status::Status;
 
 pub use facts::{Facts, metrics_page};
-pub(crate) use peers::{answer_peers, may_hold_intents};
+pub(crate) use peers::answer_peers;
 pub use samples::{DATA_SPACES, Samples};
 
 /// The findings matter most during an outage, so they wait no longer for an optional report.

@@ -19,6 +19,7 @@ mod admin;
 pub mod backup;
 mod cluster;
 pub mod describe;
+mod diagnostics;
 mod encryption;
 pub mod findings;
 mod maintenance;

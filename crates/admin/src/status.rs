@@ -2,7 +2,7 @@
 //! hot keys, slow requests, history, events and quotas also ask the other nodes.
 
 mod cluster_metrics;
-pub(crate) mod diagnostics;
+mod diagnostics;
 mod history;
 mod hot_keys;
 mod observer;

@@ -6,9 +6,8 @@ use ringwood_api::human;
 use ringwood_api::json::Finding;
 
 use super::Facts;
+use crate::diagnostics::INTENTS_WAITING;
 
-/// The kind of the finding about undelivered intents.
-pub(super) const WAITING: &str = "intents_waiting";
 /// Tombstone GC that has waited for less than this is not reported. A restart can take as long.
 const GC_DELAY_MAX: Duration = Duration::from_secs(300);
 
@@ -32,7 +31,7 @@ fn undelivered(intents: u64) -> Option<Finding> {
             that has no room. Keep this node's data directory, because it may have the \
             only copy of these writes."
                 .to_owned(),
-        ..Finding::of_kind(WAITING)
+        ..Finding::of_kind(INTENTS_WAITING)
     })
 }
 

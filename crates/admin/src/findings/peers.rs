@@ -11,12 +11,11 @@ use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::backup::job_context;
 use ringwood_service::internals::{Backend, Gate};
 use ringwood_service::runtime::DiagnosticsRequest;
-use ringwood_types::NodeId;
 use tokio::sync::mpsc;
 
-use super::{Facts, Samples, intents, metrics_page, of_node, tokens};
+use super::{Facts, Samples, metrics_page, of_node, tokens};
+use crate::diagnostics::ask;
 use crate::status::Status;
-use crate::status::diagnostics::ask;
 
 /// The most requests that wait for one answer.
 const QUEUE_LEN: usize = 256;
@@ -83,19 +82,6 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
         }
     }
     all
-}
-
-/// Returns whether the other member `node` reports undelivered intents, or does not answer.
-pub(crate) async fn may_hold_intents(
-    backend: &Backend,
-    snapshot: &ClusterSnapshot,
-    node: NodeId,
-) -> bool {
-    let request = DiagnosticsRequest::Findings;
-    match ask::<Option<Vec<Finding>>>(backend, snapshot, node, &request).await {
-        Ok(Some(findings)) => findings.iter().any(|one| one.kind == intents::WAITING),
-        Ok(None) | Err(_) => true,
-    }
 }
 
 /// Adds the [collected](Facts::collected) findings that tell more than those in `all`.

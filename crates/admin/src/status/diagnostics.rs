@@ -1,24 +1,17 @@
 //! Fetches the recent work of one node, and the events of all nodes.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use ringwood_api::json::{EventRow, EventsReply, NodeStatsReply};
 use ringwood_protocol::quorum::Failure;
-use ringwood_protocol::swim::State;
 use ringwood_service::Result;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
 use ringwood_service::runtime::DiagnosticsRequest;
 use ringwood_service::telemetry::events::merge;
 use ringwood_service::telemetry::history::HISTORY_SECONDS;
-use ringwood_types::NodeId;
-use ringwood_wire::Kind;
-use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
-/// A node waits half of this time for the probes of its peers.
-const TIMEOUT: Duration = Duration::from_secs(1);
+use crate::diagnostics::ask;
+
 const DEFAULT_EVENTS: usize = 100;
 
 pub(super) async fn node_stats(
@@ -78,35 +71,4 @@ pub(super) async fn events(
     reply.nodes_outdated.sort();
     reply.nodes_unreachable.sort();
     Ok(reply)
-}
-
-/// Asks a node, unless it is down. [`Failure::Refused`] means that its version lacks the request.
-pub(crate) async fn ask<T: DeserializeOwned>(
-    backend: &Backend,
-    snapshot: &ClusterSnapshot,
-    node: NodeId,
-    request: &DiagnosticsRequest,
-) -> Result<T, Failure> {
-    let peers = backend.member().map(|member| &**member.peers());
-    let is_up = (snapshot.topology.node(node)).is_some_and(|one| snapshot.state(one) < State::Down);
-    let json = match peers {
-        _ if node == backend.node.identity().node => {
-            backend
-                .diagnostics()
-                .answer(request, &backend.node, peers, &backend.replication.disk)
-                .await
-        }
-        Some(peers) if is_up => {
-            let kind = Kind::DiagnosticsRequest;
-            if !kind.is_known_in(snapshot.topology.protocol()) && !peers.supports(node, kind) {
-                return Err(match peers.supports(node, Kind::AskReport) {
-                    true => Failure::Refused,
-                    false => Failure::Unreachable,
-                });
-            }
-            peers.call(node, request, Instant::now() + TIMEOUT).await?
-        }
-        _ => return Err(Failure::Unreachable),
-    };
-    serde_json::from_slice(&json).map_err(|_| Failure::NoResponse)
 }

@@ -17,7 +17,7 @@ use ringwood_service::{RequestContext, Result};
 use ringwood_types::{NodeId, PartitionId};
 
 use super::Status;
-use super::diagnostics::ask;
+use crate::diagnostics::ask;
 
 /// The most namespaces in one response. They share one budget of reads.
 const PAGE_LEN: usize = 100;

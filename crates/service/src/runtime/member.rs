@@ -22,6 +22,7 @@ mod anti_entropy;
 mod cluster_task;
 mod command;
 mod join;
+mod recorded_address;
 mod reports;
 mod rpc_handler;
 mod shipping;

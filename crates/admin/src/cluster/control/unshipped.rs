@@ -16,7 +16,7 @@ use ringwood_service::{RequestContext, Result, ServiceError};
 use ringwood_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::findings;
+use crate::diagnostics::may_hold_intents;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -64,7 +64,7 @@ async fn holders(backend: &Backend, snapshot: &ClusterSnapshot, region: RegionId
     // ORDER: the delivery of an intent adds a write to a queue, so the intents are checked first.
     let mut holders = Vec::new();
     for &node in &nodes {
-        if findings::may_hold_intents(backend, snapshot, node).await {
+        if may_hold_intents(backend, snapshot, node).await {
             holders.push(snapshot.name(node));
         }
     }

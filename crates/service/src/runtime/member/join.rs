@@ -61,7 +61,6 @@ use crate::tls::PeerTls;
 pub use config::MemberConfig;
 pub use error::JoinError;
 pub use rebuild::Rebuild;
-pub(super) use successor::answer_address_request;
 
 use discovery::Discovery;
 use record_file::{Progress, RecordFile};

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Member;
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
-use super::join::answer_address_request;
+use super::recorded_address::answer_address_request;
 use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::catch_up::{CatchUpReport, CatchUpRequest};

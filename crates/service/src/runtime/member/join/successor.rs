@@ -4,42 +4,23 @@
 //! has a later generation, and its first handshake as a member would stop the successor. The old
 //! directory does not know the successor's address. A starting member therefore asks its peers for the
 //! address that the cluster records for it, and probes that address. It does both without claiming its id.
-//!
-//! # Format
-//! `AddressRequest`: cluster id | node id. `AddressReport`: the peer address as a string.
 
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ringwood_node::{Cluster, Node};
-use ringwood_types::{ClusterId, NodeId};
-use ringwood_wire::{Encoded, Kind, RpcRequest, encoded_fields};
+use ringwood_node::Cluster;
 use tokio::time::{Instant, timeout};
 
 use super::PROBE_TIMEOUT;
 use super::error::JoinError;
 use crate::peer::{PeerConfig, join_call, node_at};
+use crate::runtime::member::recorded_address::AddressRequest;
 
 /// How long a start waits for the first response. Peers that are starting too do not respond, so a
 /// restart of the whole cluster may take this much longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of peers that are asked. One response is enough.
 const PEERS_MAX: usize = 16;
-
-/// A request for the peer address that the cluster records for a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct AddressRequest {
-    cluster: ClusterId,
-    node: NodeId,
-}
-
-encoded_fields!(AddressRequest { cluster, node });
-
-impl RpcRequest for AddressRequest {
-    type Answer = String;
-    const KIND: Kind = Kind::AddressRequest;
-    const ANSWER: Kind = Kind::AddressReport;
-}
 
 /// Fails if another process is running as this member. `config` must have no ids. The check passes
 /// if no peer responds.
@@ -69,15 +50,4 @@ pub(super) fn check(
             false => Ok(()),
         }
     }
-}
-
-/// Answers an [`AddressRequest`] on a member of `cluster`. Returns `None` if another member must answer.
-pub(in crate::runtime::member) fn answer_address_request(
-    node: &Node,
-    cluster: Option<ClusterId>,
-    payload: &[u8],
-) -> Option<Vec<u8>> {
-    let request = AddressRequest::decode(payload).ok()?;
-    let view = node.view().filter(|_| cluster == Some(request.cluster))?;
-    Some(Encoded::to_vec(&view.node(request.node)?.peer_address))
 }
