@@ -212,7 +212,10 @@ pub struct ShardSummary {
     pub lag_max: u64,
     /// The number of shards that each node leads, by node name.
     #[prost(btree_map = "string, uint32", tag = "6")]
-    pub leaders: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u32>,
+    pub leaders: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// Shards that are being copied into two new ones.
     #[prost(uint32, tag = "7")]
     pub splitting: u32,
@@ -494,10 +497,10 @@ pub mod cluster_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reports the state of the cluster, as the responding node sees it. A standalone node reports
     /// itself as a cluster of one. All calls but `ListSizes`, `Compact` and `WaiveProtections` also
     /// work while the node is overloaded.
@@ -528,13 +531,14 @@ pub mod cluster_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -573,34 +577,49 @@ pub mod cluster_service_client {
         pub async fn get_cluster_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetClusterStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetClusterStatusResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetClusterStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.ClusterService/GetClusterStatus",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.ClusterService",
-                "GetClusterStatus",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.ClusterService", "GetClusterStatus"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Returns the release of the responding node.
         pub async fn get_version(
             &mut self,
             request: impl tonic::IntoRequest<super::GetVersionRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetVersionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetVersionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/GetVersion");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.ClusterService/GetVersion",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "GetVersion"));
@@ -610,13 +629,22 @@ pub mod cluster_service_client {
         pub async fn list_sizes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSizesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListSizesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListSizesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/ListSizes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.ClusterService/ListSizes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "ListSizes"));
@@ -626,12 +654,22 @@ pub mod cluster_service_client {
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<super::CompactRequest>,
-        ) -> std::result::Result<tonic::Response<super::CompactResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CompactResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/Compact");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.ClusterService/Compact",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "Compact"));
@@ -641,33 +679,49 @@ pub mod cluster_service_client {
         pub async fn waive_protections(
             &mut self,
             request: impl tonic::IntoRequest<super::WaiveProtectionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaiveProtectionsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::WaiveProtectionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.ClusterService/WaiveProtections",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.ClusterService",
-                "WaiveProtections",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.ClusterService", "WaiveProtections"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Returns the members of the cluster.
         pub async fn list_nodes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.ClusterService/ListNodes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.ClusterService/ListNodes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.ClusterService", "ListNodes"));
@@ -1224,10 +1278,10 @@ pub mod counter_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads and changes counters.
     ///
     /// In an eventual namespace, a counter is a conflict-free replicated data type, and the namespace
@@ -1260,13 +1314,14 @@ pub mod counter_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CounterServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1305,14 +1360,22 @@ pub mod counter_service_client {
         pub async fn get_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCounterRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetCounterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetCounterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.CounterService/GetCounter");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.CounterService/GetCounter",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.CounterService", "GetCounter"));
@@ -1322,39 +1385,52 @@ pub mod counter_service_client {
         pub async fn increment_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::IncrementCounterRequest>,
-        ) -> std::result::Result<tonic::Response<super::IncrementCounterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::IncrementCounterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.CounterService/IncrementCounter",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.CounterService",
-                "IncrementCounter",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.CounterService", "IncrementCounter"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Deletes a counter.
         pub async fn delete_counter(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteCounterRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteCounterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteCounterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.CounterService/DeleteCounter");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.CounterService/DeleteCounter",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.CounterService",
-                "DeleteCounter",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.CounterService", "DeleteCounter"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1878,10 +1954,10 @@ pub mod kv_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads and writes keys, in eventual and in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct KvServiceClient<T> {
@@ -1910,13 +1986,14 @@ pub mod kv_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             KvServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1956,14 +2033,20 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Get");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Get",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.KvService", "Get"));
+            req.extensions_mut().insert(GrpcMethod::new("ringwood.v1.KvService", "Get"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores a value.
@@ -1971,14 +2054,20 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PutRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Put");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Put",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("ringwood.v1.KvService", "Put"));
+            req.extensions_mut().insert(GrpcMethod::new("ringwood.v1.KvService", "Put"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores a value of any size, which the client sends in pieces. The key keeps its old value
@@ -1987,11 +2076,18 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PutStreamRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/PutStream");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/PutStream",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "PutStream"));
@@ -2006,11 +2102,18 @@ pub mod kv_service_client {
             tonic::Response<tonic::codec::Streaming<super::GetStreamResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/GetStream");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/GetStream",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "GetStream"));
@@ -2021,11 +2124,18 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::DeleteResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Delete");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Delete",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Delete"));
@@ -2036,11 +2146,18 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ExistsRequest>,
         ) -> std::result::Result<tonic::Response<super::ExistsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Exists");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Exists",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Exists"));
@@ -2052,11 +2169,18 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ExpireRequest>,
         ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Expire");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Expire",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Expire"));
@@ -2068,11 +2192,18 @@ pub mod kv_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BatchRequest>,
         ) -> std::result::Result<tonic::Response<super::BatchResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Batch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Batch",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Batch"));
@@ -2087,11 +2218,18 @@ pub mod kv_service_client {
             tonic::Response<tonic::codec::Streaming<super::ScanResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/Scan");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/Scan",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "Scan"));
@@ -2103,13 +2241,22 @@ pub mod kv_service_client {
         pub async fn read_changes(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadChangesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadChangesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.KvService/ReadChanges");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.KvService/ReadChanges",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.KvService", "ReadChanges"));
@@ -2260,10 +2407,10 @@ pub mod lease_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Manages leases. When a lease ends, the keys that are attached to it are deleted. A lease belongs
     /// to one shard of a strong namespace, and so do its keys.
     #[derive(Debug, Clone)]
@@ -2293,13 +2440,14 @@ pub mod lease_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LeaseServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2338,13 +2486,22 @@ pub mod lease_service_client {
         pub async fn grant_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::GrantLeaseRequest>,
-        ) -> std::result::Result<tonic::Response<super::GrantLeaseResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GrantLeaseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/GrantLease");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LeaseService/GrantLease",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "GrantLease"));
@@ -2354,12 +2511,22 @@ pub mod lease_service_client {
         pub async fn get_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::GetLeaseRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetLeaseResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetLeaseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/GetLease");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LeaseService/GetLease",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "GetLease"));
@@ -2369,13 +2536,22 @@ pub mod lease_service_client {
         pub async fn list_leases(
             &mut self,
             request: impl tonic::IntoRequest<super::ListLeasesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListLeasesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListLeasesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/ListLeases");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LeaseService/ListLeases",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "ListLeases"));
@@ -2385,33 +2561,47 @@ pub mod lease_service_client {
         pub async fn keep_lease_alive(
             &mut self,
             request: impl tonic::IntoRequest<super::KeepLeaseAliveRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeepLeaseAliveResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::KeepLeaseAliveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/KeepLeaseAlive");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LeaseService/KeepLeaseAlive",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.LeaseService",
-                "KeepLeaseAlive",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.LeaseService", "KeepLeaseAlive"));
             self.inner.unary(req, path, codec).await
         }
         /// Ends a lease and deletes its keys.
         pub async fn revoke_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeLeaseRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeLeaseResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeLeaseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.LeaseService/RevokeLease");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LeaseService/RevokeLease",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LeaseService", "RevokeLease"));
@@ -2477,10 +2667,10 @@ pub mod lock_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Acquires and releases locks. A lock is a key of a strong namespace that was created under a lease.
     /// It is released when the lease ends.
     #[derive(Debug, Clone)]
@@ -2510,13 +2700,14 @@ pub mod lock_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LockServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2556,13 +2747,22 @@ pub mod lock_service_client {
         pub async fn acquire_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::AcquireLockRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcquireLockResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AcquireLockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LockService/AcquireLock");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LockService/AcquireLock",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LockService", "AcquireLock"));
@@ -2572,13 +2772,22 @@ pub mod lock_service_client {
         pub async fn release_lock(
             &mut self,
             request: impl tonic::IntoRequest<super::ReleaseLockRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReleaseLockResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReleaseLockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.LockService/ReleaseLock");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.LockService/ReleaseLock",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.LockService", "ReleaseLock"));
@@ -2911,10 +3120,16 @@ pub struct SplitNamespaceResponse {
     pub running: ::prost::alloc::vec::Vec<u32>,
     /// The shards that a later call may split, each with the reason for the delay.
     #[prost(btree_map = "uint32, string", tag = "4")]
-    pub waiting: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
+    pub waiting: ::prost::alloc::collections::BTreeMap<
+        u32,
+        ::prost::alloc::string::String,
+    >,
     /// The shards that cannot split, each with the reason.
     #[prost(btree_map = "uint32, string", tag = "5")]
-    pub skipped: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
+    pub skipped: ::prost::alloc::collections::BTreeMap<
+        u32,
+        ::prost::alloc::string::String,
+    >,
     /// Whether no shard is running or waiting.
     #[prost(bool, tag = "6")]
     pub done: bool,
@@ -3046,10 +3261,10 @@ pub mod namespace_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Manages namespaces. A namespace is a separate set of keys with its own policy.
     #[derive(Debug, Clone)]
     pub struct NamespaceServiceClient<T> {
@@ -3078,13 +3293,14 @@ pub mod namespace_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NamespaceServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3123,179 +3339,244 @@ pub mod namespace_service_client {
         pub async fn create_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/CreateNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "CreateNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "CreateNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Describes a namespace.
         pub async fn get_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::GetNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::GetNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.NamespaceService/GetNamespace");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.NamespaceService/GetNamespace",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "GetNamespace",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.NamespaceService", "GetNamespace"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns one page of the namespaces, ordered by name.
         pub async fn list_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNamespacesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNamespacesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNamespacesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/ListNamespaces",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "ListNamespaces",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "ListNamespaces"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Changes the policy of a namespace.
         pub async fn update_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/UpdateNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "UpdateNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "UpdateNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Drops a namespace and all its keys, into the trash if that is on. `default` cannot be dropped.
         pub async fn delete_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/DeleteNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "DeleteNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "DeleteNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Lists the namespaces in the trash.
         pub async fn list_dropped_namespaces(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDroppedNamespacesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListDroppedNamespacesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListDroppedNamespacesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/ListDroppedNamespaces",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "ListDroppedNamespaces",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "ringwood.v1.NamespaceService",
+                        "ListDroppedNamespaces",
+                    ),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Brings a namespace back from the trash. Its tokens stay revoked.
         pub async fn undrop_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::UndropNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::UndropNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UndropNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/UndropNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "UndropNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "UndropNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Deletes namespaces from the trash.
         pub async fn purge_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::PurgeNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::PurgeNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/PurgeNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "PurgeNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "PurgeNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Moves the home of a strong namespace. The shards move their votes in the background.
         pub async fn set_namespace_home(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNamespaceHomeRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetNamespaceHomeResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetNamespaceHomeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/SetNamespaceHome",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "SetNamespaceHome",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "SetNamespaceHome"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Splits each shard of a strong namespace once. A call starts the splits that can run now, so repeat
@@ -3303,20 +3584,27 @@ pub mod namespace_service_client {
         pub async fn split_namespace(
             &mut self,
             request: impl tonic::IntoRequest<super::SplitNamespaceRequest>,
-        ) -> std::result::Result<tonic::Response<super::SplitNamespaceResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SplitNamespaceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/ringwood.v1.NamespaceService/SplitNamespace",
             );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.NamespaceService",
-                "SplitNamespace",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("ringwood.v1.NamespaceService", "SplitNamespace"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3435,10 +3723,10 @@ pub mod set_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads and changes sets of strings. A set is a conflict-free replicated data type, and its
     /// namespace must have the conflict policy of a set.
     #[derive(Debug, Clone)]
@@ -3468,13 +3756,14 @@ pub mod set_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             SetServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3514,11 +3803,18 @@ pub mod set_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetSetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetSetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/GetSet");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.SetService/GetSet",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "GetSet"));
@@ -3528,12 +3824,22 @@ pub mod set_service_client {
         pub async fn update_set(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateSetRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateSetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateSetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/UpdateSet");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.SetService/UpdateSet",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "UpdateSet"));
@@ -3543,12 +3849,22 @@ pub mod set_service_client {
         pub async fn delete_set(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteSetRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteSetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteSetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.SetService/DeleteSet");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.SetService/DeleteSet",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.SetService", "DeleteSet"));
@@ -3871,10 +4187,10 @@ pub mod transaction_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Runs transactions in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct TransactionServiceClient<T> {
@@ -3903,13 +4219,14 @@ pub mod transaction_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TransactionServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3949,18 +4266,25 @@ pub mod transaction_service_client {
         pub async fn transact(
             &mut self,
             request: impl tonic::IntoRequest<super::TransactRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransactResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::TransactResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.TransactionService/Transact");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.TransactionService/Transact",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.TransactionService",
-                "Transact",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.TransactionService", "Transact"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -4117,10 +4441,10 @@ pub mod watch_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Streams the changes of keys in strong namespaces.
     #[derive(Debug, Clone)]
     pub struct WatchServiceClient<T> {
@@ -4149,13 +4473,14 @@ pub mod watch_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             WatchServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4203,11 +4528,18 @@ pub mod watch_service_client {
             tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.WatchService/Watch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.WatchService/Watch",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.WatchService", "Watch"));
@@ -4222,17 +4554,21 @@ pub mod watch_service_client {
             tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.WatchService/WatchWithOptions");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.WatchService/WatchWithOptions",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.WatchService",
-                "WatchWithOptions",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.WatchService", "WatchWithOptions"));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -4470,10 +4806,10 @@ pub mod version_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads and restores the past of a namespace that has the policy `keep_versions_seconds`.
     ///
     /// A time is text: RFC 3339, Unix milliseconds, or a duration ago such as `10m`. A moment outside the
@@ -4505,13 +4841,14 @@ pub mod version_service_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             VersionServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4551,11 +4888,18 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::GetAtRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/GetAt");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/GetAt",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "GetAt"));
@@ -4566,11 +4910,18 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ScanAtRequest>,
         ) -> std::result::Result<tonic::Response<super::ScanAtResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/ScanAt");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/ScanAt",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "ScanAt"));
@@ -4580,19 +4931,25 @@ pub mod version_service_client {
         pub async fn list_versions(
             &mut self,
             request: impl tonic::IntoRequest<super::ListVersionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListVersionsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListVersionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/ListVersions");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/ListVersions",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "ringwood.v1.VersionService",
-                "ListVersions",
-            ));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringwood.v1.VersionService", "ListVersions"));
             self.inner.unary(req, path, codec).await
         }
         /// Takes one step in returning keys to an earlier moment. Repeat it with each returned cursor.
@@ -4600,11 +4957,18 @@ pub mod version_service_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RevertRequest>,
         ) -> std::result::Result<tonic::Response<super::RevertResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringwood.v1.VersionService/Revert");
+            let path = http::uri::PathAndQuery::from_static(
+                "/ringwood.v1.VersionService/Revert",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("ringwood.v1.VersionService", "Revert"));

@@ -113,6 +113,7 @@ export type ClusterReply = {
   partitions_unavailable: number;
   partitions_under_replicated: number;
   peer_protocol: number;
+  protections: ProtectionsReply;
   rebalance_pending: boolean;
   rebuilding: number;
   regions?: RegionRow[];
@@ -126,6 +127,7 @@ export type ClusterReply = {
 export type CollectionReply = {
   elements: Element[];
   encoding: Encoding;
+  expired?: number | null;
   expires_at?: number | null;
   length: number;
   offset: number;
@@ -328,8 +330,10 @@ export type Item = {
 };
 export type ItemReply = FoundItem | MissingItem | FailedItem | WriteReply;
 export type JobReply = {
+  allow_plain?: boolean;
   backup?: string | null;
   backups_removed?: number | null;
+  backups_to_remove?: string[];
   bytes: number;
   bytes_per_second: number;
   error?: string | null;
@@ -538,6 +542,8 @@ export type Progress = {
   bytes_per_second: number;
   seconds_left?: number | null;
 };
+export type ProtectionGap = { lacking: string[]; protection: string; unreported: string[] };
+export type ProtectionsReply = { demanded: string[]; gaps: ProtectionGap[]; waived: string[] };
 export type PurgeReply = { name: string; purged: number[] };
 export type QuorumRisk = {
   ids: number[];
@@ -628,6 +634,7 @@ export type RingReply = {
 };
 export type Role = "reader" | "writer" | "admin" | "monitor";
 export type ScheduleReply = {
+  allow_plain?: boolean;
   every: number;
   every_ms?: number | null;
   keep?: number | null;
