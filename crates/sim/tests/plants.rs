@@ -337,16 +337,6 @@ fn bugs_in_renewals_are_detected() {
 
 #[test]
 #[ignore = "slow"]
-fn bugs_in_renewals_are_detected() {
-    let cases: &[Case<_>] = &[
-        (Strong::SealedLeaderServes, ANY, 30, 0),
-        (Strong::UnsealedCopyFounds, ANY, 30, 0),
-    ];
-    assert_detected(Plant::Strong, cases);
-}
-
-#[test]
-#[ignore = "slow"]
 fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),

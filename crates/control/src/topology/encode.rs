@@ -707,11 +707,15 @@ mod tests {
 
     #[test]
     fn unknown_format_is_reported_with_its_number() {
-        assert_eq!(Request::from_bytes(&[16, 0]), Err(Unreadable::Format(16)));
+        let unknown = NEWEST_FORMAT + 1;
+        assert_eq!(
+            Request::from_bytes(&[unknown, 0]),
+            Err(Unreadable::Format(unknown))
+        );
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[16]).err(),
-            Some(Unreadable::Format(16))
+            Topology::from_snapshot(&[unknown]).err(),
+            Some(Unreadable::Format(unknown))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

@@ -43,9 +43,9 @@ async fn raw_values_are_stored_byte_for_byte() {
             &[("Content-Type", "text/plain")],
             r#"{"value":"aGk="}"#,
         ),
-        ("/v1/kv/a", &[], r#"{"value":"5","unit":"kg"}"#),
-        ("/v1/kv/a", &[], r#"{"value":"5","encoding":"latin1"}"#),
-        ("/v1/kv/a", &[], r#"{"value":5,"encoding":"utf8"}"#),
+        ("/kv/a", &[], r#"{"value":"5","unit":"kg"}"#),
+        ("/v1/kv/a", &[], r#"{"weight":"5","unit":"kg"}"#),
+        ("/v1/kv/a", &[], r#"{"text":"5","encoding":"utf8"}"#),
     ] {
         for body in saved_forms(text).into_iter().chain([text.into()]) {
             client.call("PUT", path, headers, &body).await;

@@ -205,7 +205,7 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
     redis.fails("SELECT missing", "ERR").await;
     let target = tempfile::tempdir().unwrap();
     let url = format!("file://{}", target.path().display());
-    let schedule = json!({"url": url, "every": 600, "keep_for": 3600});
+    let schedule = json!({"allow_plain": true, "url": url, "every": 600, "keep_for": 3600});
     let started = client.json("PUT", "/v1/backups/schedule", &schedule).await;
     assert_eq!(started.status, 200, "{}", started.json());
     let deadline = Instant::now() + Duration::from_secs(60);

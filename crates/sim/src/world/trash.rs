@@ -5,7 +5,7 @@
 //! After the faults, a third one must expire on every node.
 //!
 //! The operator also renews the generation of a strong namespace, as an undrop does. It does so even while the
-//! namespace serves, because a node with an outdated view can still write to a dropped one (`renewal-3`).
+//! namespace serves, because a node with an outdated view can still write to a dropped one (`shard-renewal-3`).
 
 use ringwood_control::topology::{Command, Feature, Topology, TrashStep};
 use ringwood_node::{Cluster, Node, Policy};

@@ -5,9 +5,9 @@
 //! `FinishRenewal`. The voters found the next generation from their own copies.
 //!
 //! # Invariants
-//! - `renewal-1`: the founders of a renewed generation are the voters at the seal, so a majority of them
+//! - `shard-renewal-1`: the founders of a renewed generation are the voters at the seal, so a majority of them
 //!   has the seal.
-//! - `renewal-2`: a shard that awaits a renewal takes part in no split or merge.
+//! - `shard-renewal-2`: a shard that awaits a renewal takes part in no split or merge.
 
 use alloc::vec::Vec;
 
@@ -48,7 +48,7 @@ impl Topology {
             return Ok(Changed::Nothing);
         }
         for mut group in behind {
-            // INVARIANT renewal-2
+            // INVARIANT shard-renewal-2
             self.abort_split_of(group.id, AbortReason::Renewal);
             group.renewal = Some(generation);
             self.store_group(group);
@@ -56,7 +56,7 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// INVARIANT renewal-1
+    /// INVARIANT shard-renewal-1
     pub(crate) fn finish_renewal(
         &mut self,
         id: GroupId,
@@ -88,7 +88,7 @@ impl Topology {
 }
 
 impl Groups {
-    /// INVARIANT renewal-2
+    /// INVARIANT shard-renewal-2
     pub(super) fn check_no_renewal(&self, namespace: NamespaceId) -> Result<(), Refused> {
         if self.of(namespace).any(|one| one.renewal.is_some()) {
             return Err(SplitRefusal::AnotherStage.into());
