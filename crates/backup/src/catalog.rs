@@ -311,19 +311,16 @@ pub async fn begin_with(
     earlier.retain(|entry| matches!(entry.state, State::Complete(..)));
     // INVARIANT backup-5: the base has the same key, or both backups are plain.
     let can_share = |base: &Plan| base.cluster == plan.cluster && base.key == plan.key;
-    earlier.retain(|one| !how.full && one.plan().is_some_and(can_share));
-    let point = how.point.filter(|point| point.point_time().is_some());
+    let is_usable = |base: &Plan| can_share(base) && !is_far_ahead(base.started_at, now);
+    earlier.retain(|one| !how.full && one.plan().is_some_and(is_usable));
+    let point = (how.point).filter(|id| id.point_time().is_some_and(|at| !is_far_ahead(at, now)));
     let has_point =
         |one: &Entry| point.is_some_and(|id| id.backup() == one.id && one.marks.allows(id));
     let base = match earlier.iter().position(has_point) {
         Some(at) => Some((earlier.swap_remove(at), point.cloned())),
         None => earlier.pop().map(|base| (base, None)),
     };
-    // A backup from a clock that was far ahead lacks the keys that had expired only by that clock. They
-    // have not changed since, so no backup on top of it would add them.
-    let is_ahead = |base: &Plan| base.started_at > now.saturating_add(BASE_LEAD_MS_MAX);
-    let is_usable = |base: &Entry| !base.marks.is_damaged && !base.plan().is_some_and(is_ahead);
-    if let Some((base, point)) = base.filter(|(base, _)| is_usable(base)) {
+    if let Some((base, point)) = base.filter(|(base, _)| !base.marks.is_damaged) {
         let (_, base) = base.into_complete()?;
         plan.is_base_foreign = how.is_own.is_some_and(|is_own| !is_own(&base.origin));
         (plan.base, plan.base_point, plan.base_parts) = (Some(base.id), point, base.parts);
@@ -340,6 +337,14 @@ pub async fn begin_with(
         write(store, &plan, &name, &plan).await?;
     }
     Ok(plan)
+}
+
+/// Returns whether a backup or a point of this `time` was taken by a clock that was far ahead.
+///
+/// It then lacks the keys that had expired only by that clock. They have not changed since, so nothing
+/// that builds on it would add them.
+pub(crate) const fn is_far_ahead(time: UnixMillis, now: UnixMillis) -> bool {
+    time > now.saturating_add(BASE_LEAD_MS_MAX)
 }
 
 /// Begins a full backup of a stopped cluster, of which `missing_partitions` are lost.

@@ -191,6 +191,14 @@ impl Chain {
         })
     }
 
+    /// Returns whether the base or the newest point was taken by a clock that was far ahead of `now`.
+    /// Further points would lack the keys that this clock has hidden, so they need a new base.
+    #[must_use]
+    pub fn is_far_ahead(&self, now: UnixMillis) -> bool {
+        let latest = self.head.plan().started_at.max(self.head.cut);
+        catalog::is_far_ahead(latest, now)
+    }
+
     /// Returns whether a new base is due. Points continue on this chain until it is complete.
     #[must_use]
     pub fn wants_base(&self, now: UnixMillis) -> bool {

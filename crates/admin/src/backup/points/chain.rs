@@ -147,6 +147,13 @@ impl Writer<'_> {
             }
             self.check(&target, record).await?;
         }
+        // The latest time of a majority keeps a slow leader from condemning a sound chain.
+        let node = &runtime.backend.node;
+        let now = node.majority_time().latest.max(node.now());
+        if self.chain.as_ref().is_some_and(|one| one.is_far_ahead(now)) {
+            self.health = Health::NeedsBase;
+            self.tenure.report(|state| state.is_sound = false);
+        }
         if let Some((base, problem)) = remedy(&self.health) {
             backups.start_base(ledger, base).await?;
             let report = |state: &mut ringwood_backup::PointState| {
@@ -284,7 +291,7 @@ const fn remedy(health: &Health) -> Option<(Base, &'static str)> {
         Health::Sound => None,
         Health::NeedsBase => Some((
             Base::Needed,
-            "the points wait for a new backup, because the last one is damaged, was removed or has another key",
+            "the points wait for a new backup, because the last one is damaged, was removed, has another key or is dated in the future",
         )),
         Health::Diverged => Some((
             Base::NewSeries,

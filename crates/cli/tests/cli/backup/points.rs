@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::cluster::start_cluster;
 use super::{Site, delete_keys, entries, files, get, put_keys, status_page};
 use crate::cluster::wait_until;
-use crate::support::{Server, flip};
+use crate::support::{Server, flip, set_clock};
 
 const SCHEDULE: &str = "backup schedule URL --every 200ms --keep-for 1h";
 
@@ -245,4 +245,34 @@ fn points_continue_after_the_target_was_missing() {
         &format!("restore URL --to {time} -n default --as copy"),
     );
     assert_eq!(entries(&node, "copy"), entries(&node, "default"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn points_after_a_clock_correction_have_the_keys_that_the_wrong_clock_hid() {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let site = Site::new();
+    let mut node = site.node("one");
+    let restart_at = |node: &mut Server, time| {
+        node.kill();
+        set_clock(site.directory.path(), time);
+        node.restart();
+    };
+    site.run(&node, "put hidden value --ttl 1d");
+    // The base of the chain is taken while the key is hidden.
+    restart_at(&mut node, now() + YEAR_MS);
+    site.run(&node, SCHEDULE);
+    await_point(&node);
+
+    restart_at(&mut node, now());
+    site.run(&node, "put later value");
+    let present = now()..now() + YEAR_MS / 2;
+    wait_until("a point is taken by the correct clock", || {
+        let newest = status(&node)["points"]["newest_at"].as_u64();
+        newest.is_some_and(|at| present.contains(&at))
+    });
+    site.run(&node, "restore URL -n default --as copy");
+    for key in ["hidden", "later"] {
+        assert_eq!(site.run(&node, &format!("-n copy get {key}")).out, "value");
+    }
 }
