@@ -39,6 +39,7 @@
 //! `fixtures/make-merges.sh` wrote a tenth with release 0.16.0, node format 11 and metadata format 12.
 //! Three of four range shards have merged. `n3` missed a write to the new shard, and `n2` was killed.
 
+mod floors;
 mod hold;
 mod issuers;
 mod key_index;

@@ -227,3 +227,38 @@ fn floors_1_bounded_list_lowers_no_floor_and_spares_the_last_generations() {
     let unused = recovered.unwrap().floors().first_unused("new");
     assert_eq!(unused, Ok(Generation::new(30_017)));
 }
+
+/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
+#[test]
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
+fn format_16_is_stable() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/topology-16.snapshot"
+    );
+    let mut cluster = Cluster::new(1);
+    cluster.must(set_period(1));
+    let [renewed, renewing] = ["a", "b"].map(|name| create_strong(&mut cluster, name).0);
+    let generation = Generation::new(2);
+    for namespace in [renewed, renewing] {
+        cluster.must(drop_new(namespace));
+        cluster.must(Command::BeginRenewal {
+            namespace,
+            generation,
+        });
+    }
+    let shard = |topology: &Topology, id| topology.groups().of(id).next().unwrap().clone();
+    cluster.must(finish_renewal(&shard(&cluster.topology, renewed)));
+    if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !std::fs::exists(path).unwrap() {
+        std::fs::write(path, cluster.topology.to_snapshot()).unwrap();
+    }
+
+    let snapshot = std::fs::read(path).unwrap();
+    let stored = Topology::from_snapshot(&snapshot).unwrap();
+    assert_eq!(snapshot[0], 16);
+    assert_eq!(stored.floors().get("a"), Some(Generation::FIRST));
+    assert_eq!(shard(&stored, renewed).generation, generation);
+    assert!(shard(&stored, renewed).seal.is_some());
+    assert_eq!(shard(&stored, renewing).renewal, Some(generation));
+    assert_eq!(stored.to_snapshot(), snapshot);
+}
