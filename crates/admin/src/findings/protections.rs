@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringwood_api::json::{ClusterReply, Finding, ProtectionsReply};
+use ringwood_control::protections::Protection;
 
 /// Returns the findings about protections.
 pub(super) fn detect(cluster: &ClusterReply) -> Vec<Finding> {
@@ -60,13 +61,17 @@ fn unused_waivers(protections: &ProtectionsReply) -> Option<Finding> {
     let has_gap = |name: &str| protections.gaps.iter().any(|gap| gap.protection == name);
     let waived = protections.waived.iter().map(String::as_str);
     let unused: Vec<&str> = waived.filter(|name| !has_gap(name)).collect();
+    let remedy = match unused.contains(&Protection::Encryption.name()) {
+        true => "An encrypted directory always needs its key, so rebuild the nodes",
+        false => "Restart the nodes",
+    };
     (!unused.is_empty()).then(|| Finding {
         message: format!(
             "Every node has {}, but a waiver lets a node start with less.",
             unused.join(", ")
         ),
         action: format!(
-            "Restart the nodes without these settings, or run `ringwood cluster waive --cancel {}`.",
+            "{remedy} without these settings, or run `ringwood cluster waive --cancel {}`.",
             unused.join(" ")
         ),
         ..Finding::of_kind("protection_waived")

@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use ringwood_api::json::{EventRow, EventsReply, NodeStatsReply};
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::swim::State;
 use ringwood_service::Result;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
