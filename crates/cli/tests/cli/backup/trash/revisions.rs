@@ -157,14 +157,22 @@ fn check_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usi
     }
 }
 
+fn check_standalone_history(seed: u64) {
+    let site = Site::new();
+    let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
+    check_random_history(&site, &mut [node], seed, 40);
+}
+
 #[test]
 #[ignore = "slow"]
-fn revisions_rise_through_random_histories_of_a_standalone_node() {
-    for seed in 1..=2 {
-        let site = Site::new();
-        let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
-        check_random_history(&site, &mut [node], seed, 40);
-    }
+fn revisions_rise_through_a_random_history_of_a_standalone_node() {
+    check_standalone_history(1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn revisions_rise_through_a_second_random_history_of_a_standalone_node() {
+    check_standalone_history(2);
 }
 
 #[test]
