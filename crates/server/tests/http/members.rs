@@ -84,6 +84,10 @@ async fn begin_at(
 ) -> Result<Joining, JoinError> {
     let directory = tempfile::tempdir().unwrap();
     let store = settings(&directory);
+    // An empty node on a fixed port would otherwise wait for a second node.
+    if is_new && config.join.is_empty() && config.listen.port() != 0 {
+        Joining::permit_new_cluster(&store.engine.path).unwrap();
+    }
     let joining = Joining::begin(config, clients, &store, is_new);
     timeout(PATIENCE, joining).await.expect("yes or no")
 }

@@ -201,10 +201,7 @@ async fn cut_link_to_the_metadata_leader_is_bypassed_and_named() {
         config.advertise = Some(proxy.address().unwrap().to_string());
         tokio::spawn(proxy.serve());
         drop(free);
-        let init = |store: &mut NodeConfig| {
-            ringwood_service::runtime::Joining::permit_new_cluster(&store.engine.path).unwrap();
-        };
-        Whole::with_store(config, ServerConfig::default(), init).await
+        Whole::with(config, ServerConfig::default()).await
     })
     .await;
     let (leader, follower) = leader_and_follower(&nodes).await;
