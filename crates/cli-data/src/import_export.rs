@@ -24,6 +24,7 @@ mod journal;
 mod large;
 mod mirror;
 mod ndjson;
+mod ndjson_import;
 mod pages;
 mod put_item;
 mod rdb_export;
@@ -53,7 +54,7 @@ pub use self::mirror::Mirror;
 #[allow(missing_docs, reason = "a doc comment would change `--help`")]
 pub enum Import {
     Tree(tree_import::ImportTree),
-    Ndjson(ndjson::ImportNdjson),
+    Ndjson(ndjson_import::ImportNdjson),
     Csv(csv::ImportCsv),
     Rdb(rdb_import::ImportRdb),
     Aof(aof_import::ImportAof),
