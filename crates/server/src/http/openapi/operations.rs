@@ -48,6 +48,9 @@ impl Operation {
             names.insert(0, "Ringwood-Consistency");
         }
         names.extend(self.may_have_long_query().then_some("Ringwood-Query"));
+        if !matches!(self.row.body, Shape::Nothing) {
+            names.push("Content-Digest");
+        }
         names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
         names.extend(self.row.classic_reply.map(|_| "Ringwood-Api-Style"));
         names.extend(self.takes_namespace_header.then_some("Ringwood-Namespace"));

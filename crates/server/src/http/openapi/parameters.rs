@@ -122,6 +122,9 @@ fn request_header(name: &str) -> &'static str {
              policy of the namespace sets the default."
         }
         "Ringwood-Context" => "The causal context of the versions that the write replaces",
+        "Content-Digest" => {
+            "Fail with 400 unless the body has this digest, such as `sha-256=:BASE64:`"
+        }
         "If-Match" => "Fail with 412 unless one of these quoted versions is current",
         "If-None-Match" => {
             "If one of these quoted versions is current, or the key exists for `*`: return 304 for \

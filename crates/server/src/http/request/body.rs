@@ -4,6 +4,7 @@
 //! budget without sending data. While memory is scarce, a body that has begun to arrive reserves
 //! all of its rest instead (`growth-1`). A large value is read piece by piece instead (see [`BodyStream`]).
 
+mod digests;
 mod stream;
 
 use std::future::poll_fn;
@@ -17,6 +18,7 @@ use hyper::Version;
 use hyper::body::{Body, Frame, Incoming};
 use tokio::time::{Instant, timeout_at};
 
+use self::digests::Digests;
 use crate::http::limits::Limits;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
@@ -58,6 +60,8 @@ pub(crate) struct RequestBody {
     given_up: bool,
     /// Whether the body starts with the length prefix of a gRPC message.
     is_grpc: bool,
+    /// Set only if the request has or announces a digest.
+    digests: Option<Box<Digests>>,
 }
 
 /// A body, or a part of one, with its memory reservation.
@@ -89,6 +93,7 @@ impl RequestBody {
             expects_continue: headers.expect.is_some(),
             given_up: false,
             is_grpc: false,
+            digests: headers.with_digests.map(Digests::of),
         }
     }
 
@@ -108,8 +113,8 @@ impl RequestBody {
     /// Reads the whole body, which may have at most `limit` bytes.
     ///
     /// # Errors
-    /// `too_large` beyond the limit, 400 if the body is truncated, 408 if it is too slow, or 503 if
-    /// the memory for bodies is used up.
+    /// `too_large` beyond the limit, 400 if the body is truncated or does not match its digest, 408 if
+    /// it is too slow, or 503 if the memory for bodies is used up.
     pub(crate) async fn read(
         &mut self,
         limit: usize,
@@ -274,7 +279,7 @@ impl RequestBody {
                 // An HTTP/2 stream that was reset without an error also yields `None`, so require
                 // the end-of-stream flag.
                 Ok(None) if !self.is_multiplexed || self.incoming.is_end_stream() => {
-                    return Ok(None);
+                    return self.verify(&[], true).map(|()| None);
                 }
                 Ok(None | Some(Err(_))) => {
                     return Err(Problem::new(
@@ -284,15 +289,27 @@ impl RequestBody {
                 }
                 Ok(Some(Ok(frame))) => frame,
             };
-            // Trailers are ignored.
-            if let Ok(data) = frame.into_data()
+            if let Some(trailers) = frame.trailers_ref() {
+                self.digests.get_or_insert_default().add(trailers)?;
+            } else if let Ok(data) = frame.into_data()
                 && !data.is_empty()
             {
                 if let Some(pace) = pace {
                     pace.record(data.len());
                 }
+                self.verify(&data, false)?;
                 return Ok(Some(data));
             }
+        }
+    }
+
+    /// Passes `data` to the digests of the request. A reader may stop after the last byte of a body
+    /// with a known length, so that byte ends the body too.
+    #[inline]
+    fn verify(&mut self, data: &[u8], has_ended: bool) -> Result<()> {
+        match &mut self.digests {
+            Some(digests) => digests.update(data, has_ended || self.incoming.is_end_stream()),
+            None => Ok(()),
         }
     }
 }

@@ -14,6 +14,8 @@ macro_rules! head {
             $($(#[$doc])* pub(crate) $field: Option<&'a HeaderValue>,)*
             /// All headers, if one of the known ones is repeated.
             pub(crate) with_repeats: Option<&'a HeaderMap>,
+            /// All headers, if one of them has a digest of the body or may announce one.
+            pub(crate) with_digests: Option<&'a HeaderMap>,
         }
 
         impl<'a> KnownHeaders<'a> {
@@ -22,6 +24,10 @@ macro_rules! head {
                 for (name, value) in headers {
                     let place = match name.as_str() {
                         $($name => &mut head.$field,)*
+                        "content-digest" | "repr-digest" | "digest" | "content-md5" | "trailer" => {
+                            head.with_digests = Some(headers);
+                            continue;
+                        }
                         _ => continue,
                     };
                     match place {
