@@ -29,9 +29,16 @@ impl PartFile {
     /// # Errors
     /// If the directory cannot be written.
     pub fn begin(path: &Path) -> io::Result<(Self, File)> {
-        // Include the process id, because another command may be writing the same file.
-        let suffix = format!(".{}.part", std::process::id());
-        Self::open(path, &suffix, OpenOptions::new().create_new(true))
+        // Another command may be writing the same file, so the name starts from the process id. In a
+        // container, a killed command with the same id may have left its file behind.
+        let mut number = u64::from(std::process::id());
+        loop {
+            let suffix = format!(".{number}.part");
+            match Self::open(path, &suffix, OpenOptions::new().create_new(true)) {
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+                opened => return opened,
+            }
+        }
     }
 
     /// Like [`Self::begin`], but the file stays after a failure, and the next call opens it again.
@@ -88,8 +95,10 @@ impl PartFile {
     }
 
     fn open(path: &Path, suffix: &str, options: &mut OpenOptions) -> io::Result<(Self, File)> {
-        // Replace the target of a symbolic link, not the link.
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        // Replace the target of a symbolic link, not the link. That target may not exist yet.
+        let path = fs::canonicalize(path)
+            .or_else(|_| fs::read_link(path).map(|target| path.with_file_name(target)))
+            .unwrap_or_else(|_| path.to_owned());
         let name = path.file_name().filter(|name| name.len() <= NAME_LEN_MAX);
         let mut name = name.unwrap_or("ringwood".as_ref()).to_owned();
         name.push(suffix);

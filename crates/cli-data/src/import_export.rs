@@ -13,6 +13,8 @@
 //! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
 //! totals). `put_item` and `values` encode and decode values. `remote` serves the connections to other systems.
+//! `loss` names the data that a transfer cannot copy. An export writes to an `output`, and `leases` converts
+//! its leases to expiry times.
 
 mod aof_import;
 mod collections;
@@ -22,9 +24,12 @@ mod export;
 mod import;
 mod journal;
 mod large;
+mod leases;
+mod loss;
 mod mirror;
 mod ndjson;
 mod ndjson_import;
+mod output;
 mod pages;
 mod put_item;
 mod rdb_export;

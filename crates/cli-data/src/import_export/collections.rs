@@ -19,6 +19,7 @@ use ringwood_client::blocking::Wait;
 use ringwood_client::unstable_admin::Data;
 use serde::Serialize;
 
+use super::loss::Loss;
 use super::pages::Pages;
 use crate::idempotency::new_idempotency_key;
 
@@ -163,14 +164,15 @@ const REJECTIONS: [Code; 9] = [
     Code::WrongType,
 ];
 
-/// Returns the reason why a format without collections skips one.
-pub(super) fn unsupported(kind: CollectionType) -> String {
+/// Returns the loss of a format that leaves out a collection, and its reason.
+pub(super) fn unsupported(kind: CollectionType) -> (Loss, String) {
     if kind == CollectionType::String {
-        return "is a long string, which this format cannot hold; use `export ndjson` or \
-                `export tree` to keep it"
-            .to_owned();
+        let why =
+            "this format cannot hold a long string; `export ndjson` and `export tree` keep it";
+        return (Loss::LargeValues, why.to_owned());
     }
-    format!("is a {kind}, which this format cannot hold; use `export ndjson` to keep collections")
+    let why = format!("this format cannot hold a {kind}; `export ndjson` keeps it");
+    (Loss::Collections, why)
 }
 
 /// Reads the parts of one collection in order.

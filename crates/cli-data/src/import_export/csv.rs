@@ -1,11 +1,14 @@
 //! The `import csv` and `export csv` commands. A header row names the columns, and each further row
 //! holds one value.
 //!
-//! `columns` interprets the header and the rows of an import. `spreadsheet` decides how an export
+//! `import` reads a file, and `columns` interprets its header and rows. `spreadsheet` decides how an export
 //! writes a cell, so that a spreadsheet keeps it as text.
 
 mod columns;
+mod import;
 mod spreadsheet;
+
+use std::io::Write;
 
 use anyhow::{Context, Result};
 use base64_simd::{STANDARD, URL_SAFE_NO_PAD};
@@ -13,18 +16,18 @@ use clap::{Args, ValueEnum};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::EntryReply;
 use ringwood_cli_core::client::{Client, split_siblings};
-use ringwood_cli_core::outcome::{Outcome, UsageError};
-use ringwood_cli_core::text_input::table::{Row, Table};
-use ringwood_cli_core::text_input::{InputError, TextReader};
-use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::ui::output::Format;
 
-use self::columns::{APOSTROPHE, Column, ColumnArgs, Columns, PERCENT};
-use super::export::{ExportArgs, Layout};
-use super::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, Writes};
-use super::values;
+use self::columns::{APOSTROPHE, Column, PERCENT};
+pub(super) use self::import::ImportCsv;
+use super::export::{ExportArgs, Layout, Scan, name_of};
+use super::loss::Loss;
+use super::output::Output;
+use super::{collections, large, values};
 
 /// The columns of an export, in order.
-const EXPORTED: [Column; 7] = [
+const EXPORTED: [Column; 8] = [
     Column::Key,
     Column::Value,
     Column::Encoding,
@@ -32,6 +35,7 @@ const EXPORTED: [Column; 7] = [
     Column::ExpiresAt,
     Column::Key64,
     Column::Escape,
+    Column::Ttl,
 ];
 
 /// Export keys as CSV, in key order.
@@ -85,73 +89,94 @@ impl Layout for Dialect {
         format!("csv ({:?}{verbatim})", char::from(self.delimiter as u8))
     }
 
-    fn header(&self) -> Result<Vec<u8>> {
-        // Without a byte order mark, Excel decodes the file with a legacy code page.
-        let mut out = Vec::from(if self.verbatim { "" } else { "\u{feff}" });
-        self.write_row(&mut out, EXPORTED.map(|column| column.name().to_owned()))?;
-        Ok(out)
+    fn write_header(&self, out: &mut Output) -> Result<()> {
+        if !self.verbatim {
+            // Without a byte order mark, Excel decodes the file with a legacy code page.
+            out.write_all("\u{feff}".as_bytes())?;
+        }
+        self.write_row(out, EXPORTED.map(|column| column.name().to_owned()), false)
     }
 
-    fn write(&self, out: &mut Vec<u8>, entry: EntryReply) -> Result<()> {
+    fn write(&self, out: &mut Output, entry: EntryReply, scan: &mut Scan<'_>) -> Result<()> {
+        if let Some(kind) = entry.collection {
+            let (loss, why) = collections::unsupported(kind);
+            scan.summary.lose(loss, name_of(&entry), why);
+            return Ok(());
+        }
+        let mut len = None;
         // Write the newest sibling last, so that it wins in a last-write-wins namespace.
-        for entry in split_siblings(entry).into_iter().rev() {
-            let key = entry
-                .key_bytes()
-                .context("the server sent an invalid key")?;
-            let value = values::decode(&entry).context("the server sent an invalid value")?;
-            let (key_text, value_text) = (self.as_text(&key), self.as_text(&value));
-            let content_type = entry.content_type.as_deref().unwrap_or_default();
-            // An import trims the content type.
-            let is_encoded = !self.verbatim
-                && self.as_text(content_type.as_bytes()) != Some(content_type.trim());
-            let cell = |column| match column {
-                Column::Key => key_text.map(str::to_owned),
-                Column::Key64 => key_text
-                    .is_none()
-                    .then(|| URL_SAFE_NO_PAD.encode_to_string(&key)),
-                Column::Value => {
-                    Some(value_text.map_or_else(|| STANDARD.encode_to_string(&value), Into::into))
-                }
-                Column::Encoding => Some(value_text.map_or("base64", |_| "utf8").to_owned()),
-                Column::ContentType if is_encoded => {
-                    Some(utf8_percent_encode(content_type, NON_ALPHANUMERIC).to_string())
-                }
-                Column::ContentType => entry.content_type.clone(),
-                Column::ExpiresAt => entry.expires_at.map(|at| at.to_string()),
-                Column::Ttl => None,
-                Column::Escape if is_encoded => Some(PERCENT.to_owned()),
-                Column::Escape => (!self.verbatim).then(|| APOSTROPHE.to_owned()),
-            };
-            self.write_row(out, EXPORTED.map(|column| cell(column).unwrap_or_default()))?;
+        for value in split_siblings(entry).into_iter().rev() {
+            if let Some(size) = value.size {
+                let why = large::unsupported(size);
+                scan.summary.lose(Loss::LargeValues, name_of(&value), why);
+            } else {
+                *len.get_or_insert(0) += self.write_value(out, &value)?;
+            }
+        }
+        if let Some(len) = len {
+            scan.summary.add(len);
         }
         Ok(())
     }
 }
 
 impl Dialect {
-    /// Returns `bytes` as the text of a cell, or `None` if they must be written in base64.
-    fn as_text<'a>(&self, bytes: &'a [u8]) -> Option<&'a str> {
-        let is_binary = |c| output::is_control(c) && c != '\n' && c != '\t';
-        let text = str::from_utf8(bytes).ok()?;
-        // Printable ASCII is the usual case. Without an early exit, this search is vectorised.
-        let is_printable = bytes
-            .iter()
-            .fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
-        let is_unsafe = !self.verbatim && spreadsheet::hides_formula(text, self.delimiter as u8);
-        (!is_unsafe && (is_printable || !text.contains(is_binary))).then_some(text)
+    /// Writes the row of one value, and returns the size of that value.
+    fn write_value(&self, out: &mut Output, entry: &EntryReply) -> Result<u64> {
+        let key = (entry.key_bytes()).context("the server sent an invalid key")?;
+        let value = values::decode(entry).context("the server sent an invalid value")?;
+        let (key_text, value_text) = (self.as_text(&key), self.as_text(&value));
+        let content_type = entry.content_type.as_deref().unwrap_or_default();
+        // An import trims the content type.
+        let is_encoded = self.as_text(content_type.as_bytes()) != Some(content_type.trim());
+        let cell = |column| match column {
+            Column::Key => key_text.map(str::to_owned),
+            Column::Key64 => key_text
+                .is_none()
+                .then(|| URL_SAFE_NO_PAD.encode_to_string(&key)),
+            Column::Value => {
+                Some(value_text.map_or_else(|| STANDARD.encode_to_string(&value), Into::into))
+            }
+            Column::Encoding => Some(value_text.map_or("base64", |_| "utf8").to_owned()),
+            Column::ContentType if is_encoded => {
+                Some(utf8_percent_encode(content_type, NON_ALPHANUMERIC).to_string())
+            }
+            Column::ContentType => entry.content_type.clone(),
+            Column::ExpiresAt => entry.expires_at.map(|at| at.to_string()),
+            // An import would give a row without either cell the namespace's default TTL.
+            Column::Ttl => entry.expires_at.is_none().then(|| "never".to_owned()),
+            Column::Escape if is_encoded => Some(PERCENT.to_owned()),
+            Column::Escape => (!self.verbatim).then(|| APOSTROPHE.to_owned()),
+        };
+        let cells = EXPORTED.map(|column| cell(column).unwrap_or_default());
+        self.write_row(out, cells, is_encoded || !self.verbatim)?;
+        Ok(value.len() as u64)
     }
 
-    fn write_row(&self, out: &mut Vec<u8>, mut cells: [String; EXPORTED.len()]) -> Result<()> {
+    /// Returns `bytes` as the text of a cell, or `None` if they must be written in base64.
+    fn as_text<'a>(&self, bytes: &'a [u8]) -> Option<&'a str> {
+        values::as_text(bytes, &['\n', '\t'])
+            .filter(|text| self.verbatim || !spreadsheet::hides_formula(text, self.delimiter as u8))
+    }
+
+    fn write_row(
+        &self,
+        out: &mut Output,
+        mut cells: [String; EXPORTED.len()],
+        is_escaped: bool,
+    ) -> Result<()> {
         for cell in &mut cells {
-            if !self.verbatim && spreadsheet::needs_apostrophe(cell) {
+            if is_escaped && spreadsheet::needs_apostrophe(cell) {
                 cell.insert(0, '\'');
             }
         }
+        let len = cells.iter().map(|cell| cell.len() + 3).sum();
+        // The writer flushes its output when it ends, so it must not get the file.
         let mut writer = csv::WriterBuilder::new()
             .delimiter(self.delimiter as u8)
-            .buffer_capacity(cells.iter().map(|cell| cell.len() + 3).sum())
-            .from_writer(out);
+            .buffer_capacity(len)
+            .from_writer(Vec::with_capacity(len));
         writer.write_record(cells)?;
-        Ok(writer.flush()?)
+        Ok(out.write_all(&writer.into_inner()?)?)
     }
 }

@@ -9,32 +9,26 @@ use std::io::{self, Seek, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_api::json::{Encoding, EntryReply, KeyText};
+use ringwood_api::json::EntryReply;
 use ringwood_cli_core::client::{Client, ClientError};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::human;
-use ringwood_cli_core::ui::output::{self, printable};
+use ringwood_cli_core::ui::output::printable;
 use ringwood_client::blocking::{self, Wait};
 use ringwood_client::request::ValueStream;
 use ringwood_client::{CausalContext, ErrorKind};
-use serde::Serialize;
 use serde_json::Value;
 
+use super::leases;
 use super::pages::Pages;
 use crate::transfer::{Furthest, Observed, next_piece};
 
-/// The bytes in an exported part, which has 1 MiB of base64.
-const PART_LEN: usize = 768 << 10;
-
-/// Returns the reason why a format without parts skips a key with a large value.
+/// Returns the reason why a format leaves out a large value.
 pub(super) fn unsupported(size: u64) -> String {
     format!(
-        "has a value of {}, which this format cannot hold; use `export ndjson` or `export tree` to \
-         keep large values",
+        "this format cannot hold a value of {}; `export ndjson` and `export tree` keep it",
         human::bytes(size)
     )
 }
@@ -44,21 +38,6 @@ pub(super) struct Download<'a> {
     pages: &'a Pages<'a>,
     key: Vec<u8>,
     stream: ValueStream,
-}
-
-/// A part of a large value. The serialized form is a line of NDJSON.
-#[derive(Serialize)]
-struct Line<'a> {
-    #[serde(flatten)]
-    key: &'a KeyText,
-    size: u64,
-    offset: u64,
-    value: String,
-    encoding: Encoding,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at: Option<u128>,
 }
 
 impl<'a> Download<'a> {
@@ -113,44 +92,18 @@ impl<'a> Download<'a> {
         next_piece(&mut self.stream, self.pages.retry).map_err(|error| explain(error, &self.key))
     }
 
-    /// Writes the value as lines of NDJSON. `listed` is its entry in the scan.
-    pub(super) fn write_parts(
-        mut self,
-        listed: &EntryReply,
-        mut write: impl FnMut(&[u8]) -> io::Result<()>,
-    ) -> Result<()> {
-        let (entry, key) = (self.stream.entry().clone(), KeyText::from(&self.key[..]));
-        let expires_at = (entry.expires_at).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    /// Gives the entry that the scan has `listed` the content type and the expiry time of the downloaded
+    /// value, which may be newer.
+    pub(super) fn describe(&self, mut listed: EntryReply) -> EntryReply {
+        let read = self.stream.entry();
         // Only the scan tells a missing content type from `application/octet-stream`.
-        let content_type = match entry.version == listed.version {
-            true => listed.content_type.as_deref(),
-            false => entry.content_type.as_deref(),
-        };
-        let (mut buffer, mut offset, mut line) = (BytesMut::new(), 0, Vec::new());
-        loop {
-            while buffer.len() < PART_LEN
-                && let Some(piece) = self.next()?
-            {
-                buffer.extend_from_slice(&piece);
-            }
-            let bytes = buffer.split_to(PART_LEN.min(buffer.len()));
-            let part = Line {
-                key: &key,
-                size: self.size(),
-                offset,
-                value: STANDARD.encode(&bytes),
-                encoding: Encoding::Base64,
-                content_type,
-                expires_at: expires_at.map(|time| time.as_millis()),
-            };
-            line.clear();
-            output::json(&mut line, &part)?;
-            write(&line)?;
-            offset += bytes.len() as u64;
-            if offset >= self.size() {
-                return Ok(());
-            }
+        if read.version != listed.version {
+            listed.content_type.clone_from(&read.content_type);
         }
+        let since_epoch = (read.expires_at).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let expires_at = since_epoch.map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
+        listed.expires_at = leases::expiry(&listed, expires_at);
+        listed
     }
 }
 
@@ -180,8 +133,6 @@ pub(super) struct Upload {
     pub(super) size: u64,
     /// The number of bytes so far.
     pub(super) len: u64,
-    /// The number of parts so far.
-    pub(super) parts: u64,
     file: File,
 }
 
@@ -191,14 +142,19 @@ impl Upload {
             key,
             size,
             len: 0,
-            parts: 0,
             file: tempfile::tempfile().map_err(spool_failed)?,
         })
     }
 
     pub(super) fn append(&mut self, part: &[u8]) -> io::Result<()> {
-        (self.len, self.parts) = (self.len + part.len() as u64, self.parts + 1);
+        self.len += part.len() as u64;
         self.file.write_all(part).map_err(spool_failed)
+    }
+
+    /// Writes the complete value to `out`.
+    pub(super) fn copy_to(&self, out: &mut impl Write) -> io::Result<()> {
+        (&self.file).rewind()?;
+        io::copy(&mut &self.file, out).map(drop)
     }
 
     /// Stores the value with the expiry and `content_type` of the batch item `fields`, with retries.
@@ -211,7 +167,7 @@ impl Upload {
     ) -> Result<Result<(), String>, ClientError> {
         let expires_at = fields["expires_at"].as_u64().map(Duration::from_millis);
         let ttl = match &fields["ttl"] {
-            ttl if ttl == "never" || expires_at.is_some() => None,
+            ttl if ttl.is_null() || ttl == "never" || expires_at.is_some() => None,
             ttl if ttl.is_u64() => ttl.as_u64().map(Duration::from_secs),
             ttl => {
                 return Ok(Err(format!(
@@ -229,6 +185,7 @@ impl Upload {
             let put = match (ttl, expires_at) {
                 (Some(ttl), _) => put.ttl(ttl),
                 (None, Some(since_epoch)) => put.expires_at(UNIX_EPOCH + since_epoch),
+                (None, None) if fields["ttl"].is_null() => put,
                 (None, None) => put.no_ttl(),
             };
             let content_type = fields["content_type"].as_str().into_iter();

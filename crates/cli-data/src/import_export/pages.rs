@@ -94,8 +94,7 @@ impl SnapshotArgs {
     }
 }
 
-/// Reads a range in key order, without the keys that belong to a lease. An imported lock would have
-/// no holder and would never be released.
+/// Reads a range in key order.
 pub(crate) struct Pages<'a> {
     pub(super) client: &'a Client,
     pub(super) retry: &'a Retry,
@@ -139,6 +138,11 @@ impl<'a> Pages<'a> {
         self.snapshot.as_deref()
     }
 
+    /// Returns the last key of the pages so far, even if it was skipped.
+    pub(crate) fn last_key(&self) -> Option<&[u8]> {
+        self.last_key.as_deref()
+    }
+
     /// Returns the next non-empty page, or `None` at the end. Values that were not kept count as skipped.
     ///
     /// # Errors
@@ -161,7 +165,6 @@ impl<'a> Pages<'a> {
             }
             self.cursor = page.cursor;
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
-            page.items.retain(|item| item.lease.is_none());
             for item in page
                 .items
                 .extract_if(.., |item| item.not_kept == Some(true))

@@ -1,7 +1,8 @@
 //! The `export rdb` command. RDB puts the length of a value first, so each value is built in memory.
 
-use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Write};
+mod functions;
+
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
@@ -9,25 +10,26 @@ use std::thread;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use ringwood_api::json::{self, CollectionType, Encoding, EntryReply, base64_decode};
+use ringwood_api::json::{self, CollectionType, Encoding, EntryReply};
 use ringwood_cli_core::client::{Client, Range};
 use ringwood_cli_core::outcome::Outcome;
-use ringwood_cli_core::part_file::PartFile;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
-use ringwood_cli_core::ui::output::{self, Format, printable};
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_client::blocking::Wait;
 use ringwood_redis::collection::{Element, Shape};
 use ringwood_redis::rdb::{Dialect, Encoder, FileWriter, Item, Key};
 use ringwood_redis::session::Database;
 use ringwood_service::data::record_from_json;
 
 use super::collections::Parts;
-use super::export::BUFFER_LEN;
+use super::export::{PAGE, drop_content_type, name_of, newest};
 use super::large::{self, Download};
+use super::loss::{Loss, LossArgs};
+use super::output::Output;
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
-use super::values;
+use super::{leases, values};
 
-const PAGE: usize = 1000;
 /// The number of collections that are read at once. Each needs at least one request.
 const READERS: usize = 8;
 /// The size of the largest string in Redis.
@@ -40,9 +42,10 @@ type Value = (Encoder, Option<u64>);
 /// Export a snapshot for Redis 7.2 or later, or for Valkey.
 ///
 /// The file has all numbered databases, unless --namespace or --as-database selects one namespace.
+/// It also has the libraries of functions that the token can call.
 #[derive(Args, Debug)]
 pub struct ExportRdb {
-    /// Output file, or `-` for stdout.
+    /// Output file, or `-` for stdout. It is compressed if its name ends in `.gz`.
     file: PathBuf,
     /// Write the selected namespace as this database. Needed for the namespace `default`.
     #[arg(long, value_name = "NUMBER")]
@@ -55,6 +58,8 @@ pub struct ExportRdb {
     field_ttls: bool,
     #[command(flatten)]
     snapshot: SnapshotArgs,
+    #[command(flatten)]
+    loss: LossArgs,
     #[command(flatten)]
     retry: RetryArgs,
 }
@@ -71,6 +76,18 @@ enum Server {
 #[derive(Debug, thiserror::Error)]
 #[error("a hash has fields that expire; export to a file, or add --field-ttls")]
 struct NeedsFieldTtls;
+
+/// An RDB file that is being written.
+struct Dump<'a> {
+    path: &'a Path,
+    writer: FileWriter<&'a mut Output>,
+    dialect: Dialect,
+    /// The number of the database that receives the keys.
+    database: u64,
+    /// Whether all servers can read the values so far.
+    is_portable: bool,
+    summary: Summary,
+}
 
 impl ExportRdb {
     /// Writes the file. An existing one is replaced only after a complete export.
@@ -97,73 +114,140 @@ impl ExportRdb {
                 client.namespace().to_owned(),
             )],
         };
-        let (about, mut replacement) = (|| format!("cannot write {}", self.file.display()), None);
-        let out: Box<dyn Write> = if is_stdout {
+        let mut out = if is_stdout {
             ensure!(
                 !io::stdout().is_terminal(),
                 "RDB is binary, and stdout is a terminal; name a file"
             );
-            Box::new(io::stdout().lock())
-        } else if self.file.exists() && !self.file.is_file() {
-            Box::new(File::create(&self.file).with_context(about)?)
+            Output::stdout()
         } else {
-            let (part, file) = PartFile::begin(&self.file).with_context(about)?;
-            replacement = Some(part);
-            Box::new(file)
+            Output::open(&self.file, None)?
         };
         let (dialect, readers) = match self.server {
             Server::Valkey => (Dialect::Valkey, "Valkey 9.1"),
             Server::Redis => (Dialect::Redis, "Redis 8.8"),
             Server::Redis7 => (Dialect::Redis7, "Redis 7.4"),
         };
-        let out = BufWriter::with_capacity(BUFFER_LEN, out);
-        let mut writer = match self.field_ttls {
-            true => FileWriter::with_expiring_fields(out, dialect)?,
-            false => FileWriter::new(out)?,
+        let mut dump = Dump {
+            path: &self.file,
+            writer: match self.field_ttls {
+                true => FileWriter::with_expiring_fields(&mut out, dialect)?,
+                false => FileWriter::new(&mut out)?,
+            },
+            dialect,
+            database: 0,
+            is_portable: true,
+            summary: Summary::start(format, "items").allowing(&self.loss),
         };
-        let mut is_portable = true;
-        let mut summary = Summary::start(format, "items");
-        let mut time = None;
-        for (database, name) in databases {
-            let client = retry.run(|| client.in_namespace(&name)?.reading_quorums())?;
-            let range = Range {
-                snapshot: self.snapshot.applies(&client, &retry, false)?,
-                at: self.snapshot.time(&client, &retry, &mut time)?,
-                page: PAGE,
-                ..Range::default()
-            };
-            let mut pages = Pages::new(&client, &retry, range, None);
-            while let Some(entries) = pages.next(&mut summary)? {
-                read_page(&pages, &entries, dialect, |entry, value| {
-                    let name: Bytes = entry.key_bytes().context(INVALID)?.into();
-                    if let Some(why) = obstacle(entry) {
-                        summary.skip(printable(&name), why);
-                    } else if let Some((mut value, expires_at)) = value {
-                        ensure!(writer.accepts(&value), NeedsFieldTtls);
-                        is_portable &= value.is_portable();
-                        let key = Key {
-                            database,
-                            name,
-                            expires_at,
-                        };
-                        summary.add(writer.write(&key, value).with_context(about)? as u64);
-                    }
-                    Ok(())
-                })?;
-            }
+        self.fill(&mut dump, client, &retry, &databases)?;
+        if !dump.is_portable {
+            let warning = format!("some values are encoded for {readers}; see --for");
+            output::warn(format, &warning);
         }
-        writer.finish().with_context(about)?;
-        replacement.map_or(Ok(()), PartFile::finish)?;
-        if !is_portable {
-            output::warn(
-                format,
-                &format!("some values are encoded for {readers}; see --for"),
-            );
-        }
+        let summary = dump.summary;
+        out.finish()?;
         summary.finish(
             if is_stdout { Format::Table } else { format },
             retry.retries(),
         )
+    }
+
+    /// Writes the functions, the `databases` and the checksum.
+    fn fill(
+        &self,
+        dump: &mut Dump<'_>,
+        client: &Client,
+        retry: &Retry,
+        databases: &[(u64, String)],
+    ) -> Result<()> {
+        let about = || format!("cannot write {}", self.file.display());
+        let names = Vec::from_iter(databases.iter().map(|(_, name)| name.as_str()));
+        for source in functions::read(client, retry, &names, &mut dump.summary)? {
+            dump.writer.write_functions(&source).with_context(about)?;
+        }
+        let mut time = None;
+        for (database, name) in databases {
+            let client = retry.run(|| client.in_namespace(name)?.reading_quorums())?;
+            let namespace = retry.run(|| client.admin().namespace(name).wait())?;
+            let range = Range {
+                snapshot: self.snapshot.applies(&client, retry, false)?,
+                at: self.snapshot.time(&client, retry, &mut time)?,
+                page: PAGE,
+                ..Range::default()
+            };
+            let pages = Pages::new(&client, retry, range, None);
+            dump.database = *database;
+            match &*namespace.policy.conflicts {
+                "or-set" | "g-set" => dump.write_sets(pages)?,
+                _ => dump.write_keys(pages)?,
+            }
+        }
+        dump.writer.finish().with_context(about)
+    }
+}
+
+impl Dump<'_> {
+    fn write_keys(&mut self, mut pages: Pages<'_>) -> Result<()> {
+        while let Some(entries) = leases::next_page(&mut pages, &mut self.summary)? {
+            let entries = Vec::from_iter(entries.into_iter().filter_map(|one| self.fit(one)));
+            read_page(&pages, &entries, self.dialect, |entry, value| {
+                let name = entry.key_bytes().context(INVALID)?;
+                value.map_or(Ok(()), |value| self.write(name.into(), value))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the value of `entry` that RDB can hold, and records the loss of the rest.
+    fn fit(&mut self, entry: EntryReply) -> Option<EntryReply> {
+        let entry = newest(entry, &mut self.summary);
+        if let Some(size) = entry.size.filter(|&size| size > STRING_LEN_MAX) {
+            let why = large::unsupported(size);
+            self.summary.lose(Loss::LargeValues, name_of(&entry), why);
+            return None;
+        }
+        drop_content_type(&entry, None, &mut self.summary);
+        Some(entry)
+    }
+
+    /// Writes an eventual namespace of sets. Its scan has one key for each element, which consists of the
+    /// set's key, a zero byte and the element.
+    fn write_sets(&mut self, mut pages: Pages<'_>) -> Result<()> {
+        let mut open: Option<(Bytes, Encoder)> = None;
+        while let Some(entries) = pages.next(&mut self.summary)? {
+            for entry in entries {
+                let key = Bytes::from(entry.key_bytes().context(INVALID)?);
+                let zero = key.iter().position(|&byte| byte == 0).context(INVALID)?;
+                if let Some((name, set)) = open.take_if(|(name, _)| *name != key[..zero]) {
+                    self.write(name, (set, None))?;
+                }
+                if entry.expires_at.is_some() {
+                    let why = "an element of a Redis set does not expire";
+                    self.summary.lose(Loss::Ttls, name_of(&entry), why.into());
+                }
+                let begin = || (key.slice(..zero), Encoder::new(self.dialect));
+                let (_, set) = open.get_or_insert_with(begin);
+                set.push(Item::Element(
+                    Shape::Set,
+                    Element::new(key.slice(zero + 1..)),
+                ));
+            }
+        }
+        open.map_or(Ok(()), |(name, set)| self.write(name, (set, None)))
+    }
+
+    fn write(&mut self, name: Bytes, (mut value, expires_at): Value) -> Result<()> {
+        ensure!(self.writer.accepts(&value), NeedsFieldTtls);
+        self.is_portable &= value.is_portable();
+        let key = Key {
+            database: self.database,
+            name,
+            expires_at,
+        };
+        let written = self.writer.write(&key, value);
+        let len = written.with_context(|| format!("cannot write {}", self.path.display()))?;
+        self.summary.add(len as u64);
+        Ok(())
     }
 }
 
@@ -182,17 +266,6 @@ fn list_databases(client: &Client, retry: &Retry) -> Result<Vec<(u64, String)>> 
         "there is no Redis database; choose a namespace with --namespace"
     );
     Ok(databases)
-}
-
-/// Returns the reason why RDB cannot hold a key, if there is one.
-fn obstacle(entry: &EntryReply) -> Option<String> {
-    match entry.values.as_deref() {
-        Some([_, _, ..]) => Some("has several values; use `export ndjson` to keep them".to_owned()),
-        _ => entry
-            .size
-            .filter(|&size| size > STRING_LEN_MAX)
-            .map(large::unsupported),
-    }
 }
 
 /// Passes each entry with its value to `write`, in order.
@@ -225,11 +298,8 @@ fn read_page(
     })
 }
 
-/// Returns `None` if the key has been deleted since the scan, or has an [obstacle].
+/// Returns `None` if the key has been deleted since the scan.
 fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result<Option<Value>> {
-    if obstacle(entry).is_some() {
-        return Ok(None);
-    }
     let (mut value, mut expires_at) = (None::<Encoder>, entry.expires_at);
     let mut push = |item| {
         value
@@ -241,7 +311,7 @@ fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result
         let mut parts = Parts::new(pages, &key);
         while let Some(part) = parts.next()? {
             // A scan shows the time at which the last field of a hash expires.
-            expires_at = part.expires_at();
+            expires_at = leases::expiry(entry, part.expires_at());
             for element in part.body.elements {
                 push(to_item(part.body.kind, part.body.encoding, element)?);
             }
@@ -249,6 +319,7 @@ fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result
     } else if entry.size.is_none() {
         push(Item::String(values::decode(entry).context(INVALID)?.into()));
     } else if let Some(mut download) = Download::start(pages, entry, false)? {
+        expires_at = download.describe(entry.clone()).expires_at;
         while let Some(piece) = download.next()? {
             push(Item::String(piece));
         }
@@ -257,10 +328,7 @@ fn read_value(pages: &Pages<'_>, entry: &EntryReply, dialect: Dialect) -> Result
 }
 
 fn to_item(kind: CollectionType, encoding: Encoding, element: json::Element) -> Result<Item> {
-    let bytes = |text: String| match encoding {
-        Encoding::Utf8 => Ok(Bytes::from(text)),
-        Encoding::Base64 => base64_decode(&text).map(Bytes::from).context(INVALID),
-    };
+    let bytes = |text| values::decode_text(text, encoding).context(INVALID);
     Ok(match kind {
         CollectionType::Stream => Item::Record(record_from_json(element, bytes)?),
         CollectionType::String => Item::String(bytes(element.value)?),

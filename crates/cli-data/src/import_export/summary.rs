@@ -1,6 +1,6 @@
 //! The progress display and final totals of an import or export.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
@@ -10,10 +10,15 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-/// Maximum number of skipped items that are listed by name. Further ones are only counted.
+use super::loss::{Loss, LossArgs};
+
+/// Maximum number of skipped items, and of the losses of each kind, that are listed by name. Further
+/// ones are only counted.
 const NAMED_MAX: usize = 1000;
+/// The same limit for a journal, which is rewritten often.
+const JOURNALED_MAX: usize = 10;
 
 /// The totals of a transfer. The serialized form is the command's JSON output.
 #[derive(Debug, Serialize)]
@@ -29,7 +34,13 @@ pub(crate) struct Summary {
     /// Items that were not transferred.
     pub(crate) skipped: u64,
     pub(crate) skipped_names: Vec<Skipped>,
+    /// The number of losses of each kind, including the accepted ones.
+    lost: BTreeMap<Loss, u64>,
+    /// The losses that the user has not accepted.
+    lost_names: Vec<Lost>,
     pub(crate) seconds: f64,
+    #[serde(skip)]
+    accepted: LossArgs,
     /// The plural noun for the items: `files` or `items`.
     #[serde(skip)]
     noun: &'static str,
@@ -40,10 +51,28 @@ pub(crate) struct Summary {
 }
 
 /// An item that was not transferred, and the reason.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Skipped {
     pub(crate) name: String,
     pub(crate) why: String,
+}
+
+/// An item that the format or the destination cannot hold completely.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Lost {
+    kind: Loss,
+    name: String,
+    why: String,
+}
+
+/// The skipped items and the losses so far. A journal stores them, so that the run that completes a
+/// transfer also reports those of the earlier runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Omissions {
+    skipped: u64,
+    skipped_names: Vec<Skipped>,
+    lost: BTreeMap<Loss, u64>,
+    lost_names: Vec<Lost>,
 }
 
 impl Summary {
@@ -75,10 +104,44 @@ impl Summary {
             retries: 0,
             skipped: 0,
             skipped_names: Vec::new(),
+            lost: BTreeMap::new(),
+            lost_names: Vec::new(),
             seconds: 0.0,
+            accepted: LossArgs::default(),
             noun,
             progress,
             started: Instant::now(),
+        }
+    }
+
+    /// Sets the kinds of loss that leave the outcome successful.
+    pub(crate) fn allowing(mut self, accepted: &LossArgs) -> Self {
+        self.accepted = accepted.clone();
+        self
+    }
+
+    /// Starts with the omissions of the earlier runs.
+    pub(crate) fn resume(&mut self, earlier: &Omissions) {
+        let earlier = earlier.clone();
+        self.skipped = earlier.skipped;
+        self.skipped_names = earlier.skipped_names;
+        self.lost = earlier.lost;
+        self.lost_names = earlier.lost_names;
+        self.lost_names
+            .retain(|one| !self.accepted.allows(one.kind));
+    }
+
+    /// Returns the omissions so far, for a journal.
+    pub(crate) fn omissions(&self) -> Omissions {
+        let first_of = |kind| {
+            let all = self.lost_names.iter().filter(move |one| one.kind == kind);
+            all.take(JOURNALED_MAX).cloned()
+        };
+        Omissions {
+            skipped: self.skipped,
+            skipped_names: Vec::from_iter(self.skipped_names.iter().take(JOURNALED_MAX).cloned()),
+            lost: self.lost.clone(),
+            lost_names: self.lost.keys().copied().flat_map(first_of).collect(),
         }
     }
 
@@ -98,6 +161,16 @@ impl Summary {
         }
     }
 
+    /// Records that the item `name` is left out or changed, for a reason that the user can accept.
+    pub(crate) fn lose(&mut self, kind: Loss, name: String, why: String) {
+        let count = self.lost.entry(kind).or_default();
+        *count += 1;
+        if *count <= NAMED_MAX as u64 && !self.accepted.allows(kind) {
+            self.lost_names.push(Lost { kind, name, why });
+        }
+    }
+
+    /// Records that the item `name` has failed. No option accepts that.
     pub(crate) fn skip(&mut self, name: String, why: String) {
         self.skipped += 1;
         if self.skipped_names.len() < NAMED_MAX {
@@ -123,7 +196,7 @@ impl Summary {
         self.progress.inc(1);
     }
 
-    /// Prints the totals. The outcome is partial if any item was skipped.
+    /// Prints the totals. The outcome is partial after a skipped item or a loss that is not accepted.
     ///
     /// # Errors
     /// If stdout cannot be written.
@@ -136,7 +209,8 @@ impl Summary {
         } else {
             self.print();
         }
-        Ok(if self.skipped == 0 {
+        let is_accepted = self.lost.keys().all(|&kind| self.accepted.allows(kind));
+        Ok(if self.skipped == 0 && is_accepted {
             Outcome::Done
         } else {
             Outcome::Partial
@@ -147,6 +221,7 @@ impl Summary {
         for Skipped { name, why } in &self.skipped_names {
             output::diagnostic(format_args!("skipped {name}: {why}"));
         }
+        self.print_losses();
         let others = [
             (self.done_before, "done in an earlier run"),
             (self.verified, "verified"),
@@ -169,5 +244,22 @@ impl Summary {
                 self.seconds
             ),
         );
+    }
+
+    fn print_losses(&self) {
+        for Lost { kind, name, why } in &self.lost_names {
+            output::diagnostic(format_args!("lost {kind} of {name}: {why}"));
+        }
+        for (&kind, &count) in &self.lost {
+            let noun = if count == 1 { "item" } else { "items" };
+            let total = format!("lost {kind} in {} {noun}", human::count(count));
+            if self.accepted.allows(kind) {
+                output::info(Format::Table, format_args!("{total}, as accepted"));
+            } else {
+                output::diagnostic(format_args!(
+                    "{total}; to accept this, add --allow-loss {kind}"
+                ));
+            }
+        }
     }
 }

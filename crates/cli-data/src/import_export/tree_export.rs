@@ -2,45 +2,36 @@
 //!
 //! Keys are untrusted paths, so the export never writes outside the target directory.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ringwood_cli_core::client::{Client, Range};
+use ringwood_api::json::EntryReply;
+use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
-use ringwood_cli_core::retry::{Retry, RetryArgs};
+use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::{Format, printable};
 
-use super::journal::ProgressFile;
+use super::export::{Scan, ScanArgs, drop_content_type, newest};
 use super::large::Download;
-use super::pages::{Pages, SnapshotArgs};
+use super::loss::Loss;
 use super::summary::Summary;
 use super::{collections, values};
 
-/// Page size of an export. The server returns fewer items if the values are large.
-const PAGE: usize = 500;
-
-const HAS_SIBLINGS: &str =
-    "has siblings, and a file holds only one value; use `export ndjson` to keep all of them";
-
 /// Export keys as files below a directory.
+///
+/// The path of a file is its key without the prefix. A file holds only the bytes of one value. The
+/// export names the other data, such as TTLs, and exits with 6 unless --allow-loss accepts its loss.
 #[derive(Args, Debug)]
 pub struct ExportTree {
     /// Target directory. It is created if it does not exist.
     directory: PathBuf,
-    /// Export only keys with this prefix. The rest of the key is the file's path.
-    #[arg(long, default_value = "")]
-    prefix: String,
-    /// Record progress in this file, so that the next run resumes there.
-    #[arg(long, value_name = "FILE")]
-    journal: Option<PathBuf>,
     #[command(flatten)]
-    snapshot: SnapshotArgs,
-    #[command(flatten)]
-    retry: RetryArgs,
+    scan: ScanArgs,
 }
 
 impl ExportTree {
@@ -49,68 +40,72 @@ impl ExportTree {
     /// # Errors
     /// If the server stays unavailable or the directory cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let cannot_write = || format!("cannot write below {}", self.directory.display());
-        fs::create_dir_all(&self.directory).with_context(cannot_write)?;
-        let retry = Retry::new(&self.retry);
-        let client = &retry.run(|| client.reading_quorums())?;
-        let has_journal = self.journal.is_some();
-        let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
-        let what = format!(
-            "export tree of {:?} to {}",
-            self.prefix,
+        let directory = Some(&*self.directory);
+        fs::create_dir_all(&self.directory).with_context(|| self.cannot_write())?;
+        let retry = Retry::new(&self.scan.retry);
+        let client = retry.run(|| client.reading_quorums())?;
+        let summary = Summary::start(format, "files");
+        let mut scan = (self.scan).start(&client, &retry, "tree", directory, summary)?;
+        ensure!(
+            scan.progress.items == 0 || fs::read_dir(&self.directory)?.next().is_some(),
+            "{} lacks the files that its journal records; remove the journal to start over",
             self.directory.display()
         );
-        let (progress_file, mut progress) =
-            ProgressFile::open(self.journal.as_deref(), self.snapshot.label(what))?;
-        let mut summary = Summary::start(format, "files");
-        summary.done_before = progress.items;
-        let prefix = Some(self.prefix.clone().into_bytes()).filter(|prefix| !prefix.is_empty());
-        let range = Range {
-            prefix,
-            snapshot,
-            at: self.snapshot.time(client, &retry, &mut progress.at)?,
-            page: PAGE,
-            ..Range::default()
-        };
-        let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
-        let meter = summary.meter();
-        while let Some(items) = pages.next(&mut summary)? {
-            for item in &items {
-                let key = item.key_bytes().context("the server sent an invalid key")?;
-                let written = match (values::decode(item), item.collection) {
-                    (Some(value), _) => {
-                        let written = self.write(&key, |file| Ok(file.write_all(&value)?));
-                        Some((value.len() as u64, written))
-                    }
-                    (None, Some(kind)) if item.size.is_none() => {
-                        summary.skip(printable(&key), collections::unsupported(kind));
-                        None
-                    }
-                    _ if item.values.is_some() => Some((0, Ok(Some(HAS_SIBLINGS)))),
-                    _ if item.size.is_some() => Download::start(&pages, item, false)?
-                        .map(|download| (download.size(), self.download(&key, download, &meter))),
-                    _ => anyhow::bail!("the server sent no value for {}", printable(&key)),
-                };
-                match written {
-                    None => {}
-                    Some((len, Ok(None))) => summary.add(len),
-                    Some((_, Ok(Some(why)))) => summary.skip(printable(&key), why.to_owned()),
-                    Some((_, Err(error))) => match error.downcast_ref::<io::Error>() {
-                        Some(cause) if is_invalid_name(cause) => {
-                            let why = format!("is not a valid file name: {cause}");
-                            summary.skip(printable(&key), why);
-                        }
-                        Some(_) => return Err(error).with_context(cannot_write),
-                        None => return Err(error),
-                    },
-                }
-                progress.items += 1;
-                progress.last_key = Some(key);
+        while let Some(entries) = scan.next_page()? {
+            for entry in entries {
+                self.export(entry, &mut scan)?;
             }
-            progress_file.save(&progress)?;
+            scan.save()?;
         }
-        progress_file.finish()?;
-        summary.finish(format, retry.retries())
+        scan.finish(format)
+    }
+
+    /// Writes the file of one key, and records what it cannot hold.
+    fn export(&self, entry: EntryReply, scan: &mut Scan<'_>) -> Result<()> {
+        let summary = &mut scan.summary;
+        let mut entry = newest(entry, summary);
+        let key = (entry.key_bytes()).context("the server sent an invalid key")?;
+        let (len, written) = if entry.size.is_some() {
+            let Some(download) = Download::start(&scan.pages, &entry, false)? else {
+                return Ok(());
+            };
+            entry = download.describe(entry);
+            (download.size(), self.download(&key, download, &scan.meter))
+        } else if let Some(kind) = entry.collection {
+            let (loss, why) = collections::unsupported(kind);
+            summary.lose(loss, printable(&key), why);
+            return Ok(());
+        } else {
+            let value = values::decode(&entry).context("the server sent an invalid value")?;
+            let written = self.write(&key, |file| Ok(file.write_all(&value)?));
+            (value.len() as u64, written)
+        };
+        match written {
+            Ok(None) => {
+                summary.add(len);
+                drop_metadata(&entry, &key, self.path_below(&key), summary);
+            }
+            Ok(Some(why)) => summary.skip(printable(&key), why.to_owned()),
+            Err(error) => match error.downcast_ref::<io::Error>() {
+                Some(cause) if is_invalid_name(cause) => {
+                    let why = format!("is not a valid file name: {cause}");
+                    summary.skip(printable(&key), why);
+                }
+                Some(_) => return Err(error).with_context(|| self.cannot_write()),
+                None => return Err(error),
+            },
+        }
+        Ok(())
+    }
+
+    fn cannot_write(&self) -> String {
+        format!("cannot write below {}", self.directory.display())
+    }
+
+    /// Returns the path of a key's file, relative to the directory.
+    fn path_below<'a>(&self, key: &'a [u8]) -> &'a Path {
+        let rest = &key[self.scan.prefix.len().min(key.len())..];
+        Path::new(OsStr::from_bytes(rest))
     }
 
     fn download(
@@ -135,9 +130,7 @@ impl ExportTree {
         key: &[u8],
         fill: impl FnOnce(&mut File) -> Result<()>,
     ) -> Result<Option<&'static str>> {
-        let below = Path::new(std::ffi::OsStr::from_bytes(
-            &key[self.prefix.len().min(key.len())..],
-        ));
+        let below = self.path_below(key);
         if !is_plain(below) {
             return Ok(Some("the key is not a normalized relative path"));
         }
@@ -172,6 +165,16 @@ impl ExportTree {
         }
         written.map(|()| None)
     }
+}
+
+/// Records the loss of the expiry time and the content type of a key that was written to `path`.
+fn drop_metadata(entry: &EntryReply, key: &[u8], path: &Path, summary: &mut Summary) {
+    if entry.expires_at.is_some() {
+        let why = "a file does not expire; `export ndjson` keeps the expiry time";
+        summary.lose(Loss::Ttls, printable(key), why.to_owned());
+    }
+    // `import tree` derives the type from the extension.
+    drop_content_type(entry, mime_guess::from_path(path).first_raw(), summary);
 }
 
 /// Returns whether the file system rejected this particular name as too long or invalid.
@@ -242,13 +245,11 @@ mod tests {
         let outside = tempfile::tempdir().unwrap();
         let directory = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(outside.path(), directory.path().join("link")).unwrap();
-        let export = ExportTree {
+        let mut export = ExportTree {
             directory: directory.path().to_owned(),
-            prefix: "p/".into(),
-            journal: None,
-            snapshot: SnapshotArgs::default(),
-            retry: RetryArgs::default(),
+            scan: ScanArgs::default(),
         };
+        export.scan.prefix = "p/".into();
         let write = |key: &[u8], value: &[u8]| export.write(key, |file| Ok(file.write_all(value)?));
         assert_eq!(write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");

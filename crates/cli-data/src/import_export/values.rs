@@ -2,7 +2,9 @@
 //! takes a vectorised path. [`EntryReply::value_bytes`] decides about any other text.
 
 use base64_simd::STANDARD;
-use ringwood_api::json::{Encoding, EntryReply};
+use bytes::Bytes;
+use ringwood_api::json::{Encoding, EntryReply, base64_decode};
+use ringwood_cli_core::ui::output::is_control;
 
 /// Returns the size of the value in bytes, or `None` if it is missing or invalid.
 pub(super) fn len(entry: &EntryReply) -> Option<usize> {
@@ -22,6 +24,25 @@ pub(super) fn decode(entry: &EntryReply) -> Option<Vec<u8>> {
         .filter(|_| entry.encoding != Some(Encoding::Utf8));
     let decoded = text.and_then(|text| STANDARD.decode_to_vec(text).ok());
     decoded.or_else(|| entry.value_bytes())
+}
+
+/// Returns the bytes of a string in a part of a collection, or `None` if it is invalid.
+pub(super) fn decode_text(text: String, encoding: Encoding) -> Option<Bytes> {
+    match encoding {
+        Encoding::Utf8 => Some(text.into()),
+        Encoding::Base64 => base64_decode(&text).map(Bytes::from),
+    }
+}
+
+/// Returns `bytes` as text, if they are UTF-8 and have no control characters except the `allowed` ones.
+pub(super) fn as_text<'a>(bytes: &'a [u8], allowed: &[char]) -> Option<&'a str> {
+    let text = str::from_utf8(bytes).ok()?;
+    // Printable ASCII is the usual case. Without an early exit, this search is vectorised.
+    let is_printable = bytes
+        .iter()
+        .fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
+    let is_binary = |c| is_control(c) && !allowed.contains(&c);
+    (is_printable || !text.contains(is_binary)).then_some(text)
 }
 
 #[cfg(test)]

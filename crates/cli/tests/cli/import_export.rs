@@ -2,7 +2,9 @@
 
 mod batches;
 mod extremes;
+mod files;
 mod interrupted;
+mod losses;
 mod mirror;
 mod rdb;
 
@@ -207,6 +209,13 @@ fn tree_import_resumes_from_its_journal() {
     );
     assert_eq!(server.run(&["get", "d0/e0/f 0%.bin"]).out, "changed");
 
+    // A replacement can have the same size and modification time, as after `cp -p`.
+    let modified = fs::metadata(path("tree/new")).unwrap().modified().unwrap();
+    fs::write(path("tree/new"), "NEW").unwrap();
+    let replaced = fs::File::open(path("tree/new")).unwrap();
+    replaced.set_modified(modified).unwrap();
+    assert_eq!(import(&server).json()["done"], 1);
+
     server.kill();
     fs::write(path("tree/newer"), "newer").unwrap();
     let gave_up = import(&server);
@@ -248,7 +257,7 @@ fn lines_keep_their_deadlines_and_types() {
         "diagnostics go to stderr: {lines:?}"
     );
     let input = format!(
-        "{}{{\"key\":\"old\",\"value\":\"eA==\",\"expires_at\":5}}\n\n",
+        "{}{{\"key\":\"old\",\"value\":\"x\",\"encoding\":\"utf8\",\"expires_at\":5}}\n\n",
         lines.out
     );
     assert_eq!(server.run(&["namespace", "create", "n"]).code, 0);
@@ -261,11 +270,11 @@ fn lines_keep_their_deadlines_and_types() {
     };
     assert_eq!(value("n", "a")["content_type"], "text/plain");
     let deadline = |namespace| value(namespace, "a")["expires_at"].as_u64().unwrap();
-    assert!(deadline("n").abs_diff(deadline("default")) <= 2000);
+    assert_eq!(deadline("n"), deadline("default"));
     assert!(value("n", "b")["expires_at"].is_null());
     let broken = server.run_with(
         &["import", "ndjson"],
-        b"{\"key\":\"z\",\"value\":\"eA==\"}\nnonsense\n",
+        b"{\"key\":\"z\",\"value\":\"x\",\"encoding\":\"utf8\"}\nnonsense\n",
     );
     broken.assert_exit(6, "line 2: invalid item");
     broken.assert_stderr("1 item,");
@@ -377,7 +386,7 @@ fn an_export_that_fails_leaves_the_file_of_the_last_one() {
     assert_eq!(export(&server, &["-n", "nowhere"]).code, 3);
     assert_eq!(fs::read(&lines).unwrap(), before);
     // The export has thousands of pages, and the server is killed after a few.
-    let line = |n: usize| format!("{{\"key\":\"{n}\",\"value\":\"eA==\"}}\n");
+    let line = |n: usize| format!("{{\"key\":\"{n}\",\"value\":\"x\",\"encoding\":\"utf8\"}}\n");
     let many: String = (0..30_000).map(line).collect();
     let imported = server.run_with(&["import", "ndjson"], many.as_bytes());
     assert_eq!(imported.code, 0, "{imported:?}");

@@ -215,7 +215,7 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
     );
 
     let csv = run(&server, here, "-n from export csv", 6);
-    csv.assert_stderr("skipped k: has a value of 2.0 MiB");
+    csv.assert_stderr("lost large-values of k: this format cannot hold a value of 2.0 MiB");
     csv.assert_stdout("last");
 
     // The lines are the small sibling, three parts and the last key.

@@ -203,15 +203,16 @@ fn lock_fails_when_its_key_is_deleted() {
 }
 
 #[test]
-fn export_reads_one_snapshot_without_leased_keys_and_imports_again() {
+fn export_reads_one_snapshot_and_imports_again() {
     let strong = Strong::start("4");
-    let item = |n| format!("{{\"key\":\"k/{n:04}\",\"value\":\"MQ==\",\"encoding\":\"base64\"}}\n");
+    let item = |n| {
+        format!(
+            "{{\"key\":\"k/{n:04}\",\"value\":\"1\",\"encoding\":\"utf8\",\"ttl\":\"never\"}}\n"
+        )
+    };
     let items: String = (0..1200).map(item).collect();
     let imported = strong.run(&["import", "ndjson", &strong.file("in.ndjson", &items)]);
     assert_eq!(imported.code, 0, "{imported:?}");
-    let script = "echo started; read line";
-    let mut holder = strong.spawn(&["lock", "l", "--ttl", "15m", "--", "sh", "-c", script]);
-    read_line(&mut BufReader::new(holder.stdout.take().unwrap()));
 
     // The proxy changes the first and the last key between two pages.
     let url = strong.server.url.clone();
@@ -227,8 +228,6 @@ fn export_reads_one_snapshot_without_leased_keys_and_imports_again() {
     let exported = strong.run(&["export", "ndjson", "--url", &proxy.url]);
     assert!(exported.out == items, "{}", exported.err);
     assert_eq!(strong.run(&["count", "k/"]).out, "1198\n");
-    drop(holder.stdin.take());
-    holder.wait().unwrap();
 
     let (out, journal) = (
         strong.file("out", ""),

@@ -43,7 +43,7 @@ pub(super) fn export(site: &Site, node: &Server, namespace: &str) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn export_has_every_element_or_lists_the_collection_as_skipped() {
+fn export_has_every_element_or_lists_the_collection_as_lost() {
     let site = Site::new();
     let node = site.node("data");
     fill(&site, &node);
@@ -71,10 +71,11 @@ fn export_has_every_element_or_lists_the_collection_as_skipped() {
 
     let tree = format!("-n s export tree {}", site.path("tree").display());
     for command in ["-n s export csv", &tree] {
-        site.fails(&node, command, 6, "skipped jobs: is a list");
+        site.fails(&node, command, 6, "lost collections of jobs:");
     }
-    let eventual = format!("import ndjson {}", site.path("items.ndjson").display());
-    site.fails(&node, &eventual, 6, "skipped user");
+    let items = site.path("items.ndjson");
+    let eventual = format!("import ndjson {} --encoding utf8", items.display());
+    site.fails(&node, &eventual, 6, "lost collections of user");
 }
 
 #[test]

@@ -62,10 +62,10 @@ fn journal_resumes_among_the_longest_binary_keys() {
     succeed(&server, "import ndjson", &json!(items).to_string());
     let proxy = two_pages_of(&server);
     let mut file = String::new();
-    for (url, lines) in [(&proxy.url, 2), (&server.url, 4)] {
+    for (url, name, lines) in [(&proxy.url, "out.journal.part", 2), (&server.url, "out", 4)] {
         let mut export = server.command(&["--url", url, "export", "ndjson", "out", "--journal=j"]);
         let output = export.current_dir(here).output().unwrap();
-        file = fs::read_to_string(here.join("out")).unwrap();
+        file = fs::read_to_string(here.join(name)).unwrap();
         assert_eq!(file.lines().count(), lines, "{output:?}");
     }
     assert!(file == succeed(&server, "export ndjson", ""));
@@ -102,7 +102,7 @@ fn get_keeps_the_earlier_file_if_it_cannot_write_the_value() {
 }
 
 /// Starts a proxy that rejects all requests after two pages of a scan.
-fn two_pages_of(server: &Server) -> Proxy {
+pub(super) fn two_pages_of(server: &Server) -> Proxy {
     let (url, mut pages) = (server.url.clone(), 0);
     Proxy::start(move |request| {
         pages += usize::from(request.head.contains("/kv?"));

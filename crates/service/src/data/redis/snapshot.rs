@@ -135,7 +135,7 @@ async fn survey(strong: Strong<'_>, context: &RequestContext<'_>) -> Result<bool
     let (mut previous, mut fields_expire) = (None, false);
     while let Some(page) = next_page(strong, context, previous.as_ref(), false).await? {
         for model::Item { record, .. } in &page.items {
-            reject_large(strong, record)?;
+            check_supported(strong, record)?;
             fields_expire |= has_expiring_fields(record.kind(), &record.value);
         }
         previous = Some(page);
@@ -179,7 +179,7 @@ async fn read_value(
     memory: &mut ReplyMemory<'_>,
 ) -> Result<(Encoder, Option<u64>)> {
     let (mut value, record, mut len) = (Encoder::default(), &item.record, 0);
-    reject_large(strong, record)?;
+    check_supported(strong, record)?;
     if record.kind() == model::Kind::PLAIN {
         value.push(Item::String(record.value.clone()));
         return Ok((value, record.expires_at));
@@ -229,11 +229,15 @@ fn renewed<'a>(context: &RequestContext<'a>) -> RequestContext<'a> {
     }
 }
 
-fn reject_large(strong: Strong<'_>, record: &model::Record) -> Result<()> {
-    match record.is_manifest() {
-        true => Err(unsupported(strong.namespace(), "has a large value")),
-        false => Ok(()),
+fn check_supported(strong: Strong<'_>, record: &model::Record) -> Result<()> {
+    if record.is_manifest() {
+        return Err(unsupported(strong.namespace(), "has a large value"));
     }
+    // The copy of a lock would never be released.
+    if record.lease.is_some() {
+        return Err(unsupported(strong.namespace(), "has a key with a lease"));
+    }
+    Ok(())
 }
 
 fn unsupported(namespace: &Namespace, why: &str) -> ServiceError {
