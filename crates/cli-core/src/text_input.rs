@@ -6,8 +6,10 @@
 //! text before the first undecodable byte, and then an [`io::ErrorKind::InvalidData`] error that
 //! names the line.
 //!
-//! `json` and `table` split such text into records, and keep track of their line numbers.
+//! `json` and `table` split such text into records, and keep track of their line numbers. `gzip`
+//! decompresses data files.
 
+pub mod gzip;
 pub mod json;
 pub mod table;
 
@@ -21,21 +23,26 @@ use crate::outcome::{UsageError, unreadable};
 
 const BUFFER_LEN: usize = 64 << 10;
 
-/// Opens a data file, or stdin if `file` is absent or `-`.
+/// Opens a data file, or stdin if `file` is absent or `-`. The data may be compressed with gzip.
 ///
 /// # Errors
 /// If the file cannot be read or is not text.
 pub fn open(file: Option<&Path>) -> anyhow::Result<TextReader<'static>> {
     let (name, opened) = match file.filter(|path| *path != Path::new("-")) {
-        Some(path) => (path, File::open(path).and_then(TextReader::new)),
-        None => (Path::new("stdin"), TextReader::new(io::stdin().lock())),
-    };
-    opened.map_err(|error| match error.kind() {
-        ErrorKind::InvalidData => {
-            UsageError::new(format!("cannot read {}: {error}", name.display())).into()
+        Some(path) => {
+            let file = File::open(path).and_then(gzip::checked);
+            (path, file.and_then(gzip::decompressed))
         }
-        _ => unreadable(name, error),
-    })
+        None => (Path::new("stdin"), gzip::decompressed(io::stdin().lock())),
+    };
+    opened
+        .and_then(TextReader::new)
+        .map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => {
+                UsageError::new(format!("cannot read {}: {error}", name.display())).into()
+            }
+            _ => unreadable(name, error),
+        })
 }
 
 /// Reads a whole text file, which should be small.

@@ -5,12 +5,16 @@
 //!
 //! The `csv` crate accepts every input: an unclosed quote turns the rest of the file into one cell.
 //! This module therefore keeps the text of each row, bounds its length, and checks the cells against
-//! that text.
+//! that text. `quoting` has that check, and decides whether a tab-separated file uses quotes.
+
+mod quoting;
 
 use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use csv::{ReaderBuilder, StringRecord};
 
+pub use self::quoting::Quotes;
+use self::quoting::{Quoting, checked_cells};
 use super::{InputError, excerpt};
 
 /// The delimiters that a table can have.
@@ -35,6 +39,10 @@ pub struct Table<R> {
     record: StringRecord,
     /// Whether the header has a space after every delimiter. Such spaces are not part of the cells.
     is_spaced: bool,
+    delimiter: u8,
+    /// The number of cells in the header.
+    width: usize,
+    quoting: Quoting,
     line: usize,
     /// Whether the last byte that was counted for `line` is a carriage return.
     is_after_cr: bool,
@@ -63,6 +71,8 @@ impl<R: BufRead> Table<R> {
         if let Err(InputError::Io(error)) = read.map_err(InputError::from) {
             return Err(InputError::Io(error));
         }
+        let mut lines = head[..end].rsplit(|&byte| is_break(byte));
+        let has_quoted_title = lines.next().is_some_and(|text| text.contains(&b'"'));
         let recorder = Recorder {
             input: Cursor::new(head.split_off(end)).chain(input),
             text: Vec::new(),
@@ -73,10 +83,27 @@ impl<R: BufRead> Table<R> {
             reader: reader(delimiter, recorder),
             record: StringRecord::new(),
             is_spaced: header.cells[1..].iter().all(|cell| cell.starts_with(' ')),
+            delimiter,
+            width: header.cells.len(),
+            quoting: match delimiter == b'\t' && !has_quoted_title {
+                true => Quoting::Undecided,
+                false => Quoting::Known(Quotes::Csv),
+            },
             line: header.line,
             is_after_cr: false,
         };
         Ok((header, table))
+    }
+
+    /// States the meaning of quotes, before the first row is read. By default, they enclose cells as in
+    /// CSV, unless the rows of a tab-separated file show otherwise.
+    pub fn set_quotes(&mut self, quotes: Quotes) {
+        self.quoting = Quoting::Known(quotes);
+    }
+
+    /// Returns whether a row has shown that the quotes of this file are data.
+    pub fn has_inferred_literal_quotes(&self) -> bool {
+        self.quoting == Quoting::Inferred(Quotes::Literal)
     }
 
     /// Returns the next row that has any content, or `None` at the end of the input.
@@ -86,31 +113,91 @@ impl<R: BufRead> Table<R> {
     #[allow(clippy::should_implement_trait, reason = "callers use `?` on it")]
     pub fn next(&mut self) -> Result<Option<Row>, InputError> {
         loop {
-            let start = self.reader.position().byte();
-            let read = self.reader.read_record(&mut self.record);
-            let len = usize::try_from(self.reader.position().byte() - start).unwrap_or(usize::MAX);
-            let text = self.reader.get_mut().consume(len);
-            let is_break = |byte: &&u8| matches!(byte, b'\r' | b'\n');
-            let (breaks, text) = text.split_at(text.iter().take_while(is_break).count());
-            self.line += count_lines(breaks, &mut self.is_after_cr);
-            let line = self.line;
-            self.line += count_lines(text, &mut self.is_after_cr);
-            match read.map_err(csv::Error::into_kind) {
-                Ok(true) => {}
-                Ok(false) => return Ok(None),
-                Err(csv::ErrorKind::Io(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
-                    return Err(InputError::at(line, error.to_string()));
-                }
-                Err(csv::ErrorKind::Io(error)) => return Err(error.into()),
-                Err(_) => return Err(InputError::at(line, "the row is not UTF-8")),
-            }
-            let cells = checked_cells(&self.record, text, self.is_spaced);
-            let cells = cells.map_err(|why| InputError::at(line, why))?;
-            if cells.iter().any(|cell| !cell.trim().is_empty()) {
-                return Ok(Some(Row { cells, line }));
+            let row = match self.quoting.is_literal() {
+                true => self.next_line()?,
+                false => self.next_record()?,
+            };
+            match row {
+                Some(row) if row.cells.iter().all(|cell| cell.trim().is_empty()) => {}
+                row => return Ok(row),
             }
         }
     }
+
+    /// Reads a row whose cells may be quoted. If the row shows that quotes are data, reads only its
+    /// first line.
+    fn next_record(&mut self) -> Result<Option<Row>, InputError> {
+        let start = self.reader.position().byte();
+        let read = self.reader.read_record(&mut self.record);
+        let len = usize::try_from(self.reader.position().byte() - start).unwrap_or(usize::MAX);
+        let text = &self.reader.get_ref().unconsumed()[..len];
+        let text = &text[leading_breaks(text)..];
+        let cells = match read.map_err(csv::Error::into_kind) {
+            Ok(true) => (self.quoting.observe(&self.record, text, self.width))
+                .and_then(|()| checked_cells(&self.record, text, self.is_spaced, |_| ())),
+            Ok(false) => return Ok(None),
+            Err(csv::ErrorKind::Io(error)) => Err(too_long(error)?),
+            Err(_) => Err("the row is not UTF-8".to_owned()),
+        };
+        match self.quoting.is_literal() {
+            true => self.next_line(),
+            false => self.consume(len, cells).map(Some),
+        }
+    }
+
+    /// Reads a row whose quotes are data.
+    fn next_line(&mut self) -> Result<Option<Row>, InputError> {
+        let len = match self.reader.get_mut().fill_line() {
+            Ok(0) => return Ok(None),
+            Ok(len) => len,
+            Err(error) => {
+                let len = self.reader.get_ref().unconsumed().len();
+                return self.consume(len, Err(too_long(error)?)).map(Some);
+            }
+        };
+        let text = &self.reader.get_ref().unconsumed()[..len];
+        let cell = |(at, cell): (usize, &str)| match self.is_spaced && at > 0 {
+            true => cell.trim_start_matches(' ').to_owned(),
+            false => cell.to_owned(),
+        };
+        let cells = str::from_utf8(&text[leading_breaks(text)..])
+            .map(|text| text.split(char::from(self.delimiter)).enumerate())
+            .map(|cells| cells.map(cell).collect())
+            .map_err(|_| "the row is not UTF-8".to_owned());
+        self.consume(len, cells).map(Some)
+    }
+
+    /// Consumes the `len` bytes of a row, and adds its line to its cells or to its defect.
+    fn consume(
+        &mut self,
+        len: usize,
+        cells: Result<Vec<String>, String>,
+    ) -> Result<Row, InputError> {
+        let text = self.reader.get_mut().consume(len);
+        let (breaks, text) = text.split_at(leading_breaks(text));
+        self.line += count_lines(breaks, &mut self.is_after_cr);
+        let line = self.line;
+        self.line += count_lines(text, &mut self.is_after_cr);
+        let cells = cells.map_err(|why| InputError::at(line, why))?;
+        Ok(Row { cells, line })
+    }
+}
+
+/// Returns the defect of a row that is too long, and passes any other error on.
+fn too_long(error: io::Error) -> io::Result<String> {
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => Ok(error.to_string()),
+        _ => Err(error),
+    }
+}
+
+const fn is_break(byte: u8) -> bool {
+    matches!(byte, b'\r' | b'\n')
+}
+
+/// Returns the number of bytes in the line breaks at the start of `text`.
+fn leading_breaks(text: &[u8]) -> usize {
+    text.iter().take_while(|&&byte| is_break(byte)).count()
 }
 
 fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
@@ -125,7 +212,7 @@ fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
 /// at least two cells.
 fn find_header(head: &[u8], is_header: impl Fn(&[String]) -> bool) -> Option<(Row, u8, usize)> {
     let mut start = 0;
-    for text in head.split(|byte| matches!(byte, b'\r' | b'\n')) {
+    for text in head.split(|&byte| is_break(byte)) {
         for delimiter in DELIMITERS.into_iter().filter(|byte| text.contains(byte)) {
             let record = reader(delimiter, text).into_records().find_map(Result::ok);
             let cells: Vec<_> = record.iter().flatten().map(str::to_owned).collect();
@@ -168,37 +255,6 @@ fn count_lines(text: &[u8], is_after_cr: &mut bool) -> usize {
     count
 }
 
-/// Returns the cells of `record` if `text`, from which it was parsed, is quoted correctly.
-fn checked_cells(
-    record: &StringRecord,
-    mut text: &[u8],
-    is_spaced: bool,
-) -> Result<Vec<String>, String> {
-    let mut cells = Vec::with_capacity(record.len());
-    for mut cell in record {
-        let mut len = cell.len();
-        if text.starts_with(b"\"") {
-            let quoted = format!("\"{}\"", cell.replace('"', "\"\""));
-            if !text.starts_with(quoted.as_bytes()) {
-                return Err(format!(
-                    "the quotes of the cell {} do not match; close the cell with a quote, and \
-                     double each quote inside it",
-                    excerpt(cell)
-                ));
-            }
-            len = quoted.len();
-        } else if is_spaced && !cells.is_empty() {
-            cell = cell.trim_start_matches(' ');
-            if cell.starts_with('"') {
-                return Err("a space precedes the opening quote of a cell; remove it".to_owned());
-            }
-        }
-        cells.push(cell.to_owned());
-        text = text.get(len + 1..).unwrap_or_default();
-    }
-    Ok(cells)
-}
-
 /// A reader that keeps the bytes that it has passed on, until they are consumed.
 struct Recorder<R> {
     input: R,
@@ -208,7 +264,28 @@ struct Recorder<R> {
     len_max: usize,
 }
 
-impl<R> Recorder<R> {
+impl<R: Read> Recorder<R> {
+    fn unconsumed(&self) -> &[u8] {
+        &self.text[self.start..]
+    }
+
+    /// Reads until the unconsumed text has a complete line. Returns the length of that line and of the
+    /// line breaks before it, which is 0 at the end of the input.
+    fn fill_line(&mut self) -> io::Result<usize> {
+        let mut searched = 0;
+        loop {
+            let text = self.unconsumed();
+            let from = searched.max(leading_breaks(text));
+            if let Some(at) = memchr::memchr2(b'\r', b'\n', &text[from..]) {
+                return Ok(from + at);
+            }
+            searched = text.len();
+            if self.read(&mut [0; 8 << 10])? == 0 {
+                return Ok(searched);
+            }
+        }
+    }
+
     fn consume(&mut self, len: usize) -> &[u8] {
         self.start += len;
         &self.text[self.start - len..self.start]

@@ -5,57 +5,105 @@
 //! [`Progress`] record as JSON and is replaced atomically. Neither file is synced, so they survive
 //! a killed process but not necessarily a power failure.
 //!
+//! A journal makes a transfer skip work, so it is valid only for the namespace of the earlier run. It
+//! records the uid of that namespace, which differs in another cluster and after a drop or a restore.
+//!
 //! # Journal format
 //! ```text
-//! ringwood-import-tree 1 <prefix, percent-encoded> <directory, percent-encoded>
-//! <key, percent-encoded> <length> <modified, ns> <sha256>
+//! ringwood-import-tree 2 <prefix> <directory> <namespace>, each percent-encoded
+//! <key, percent-encoded> <length> <modified, ns> <status changed, ns> <sha256>
 //! ```
 
 use std::collections::HashMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{BufWriter, ErrorKind, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::retry::Retry;
+use ringwood_client::blocking::Wait;
 use serde::{Deserialize, Serialize};
 
-const KIND: &str = "ringwood-import-tree 1";
+use super::summary::Omissions;
 
-/// The size and modification time of a file, used to detect changes.
+const KIND: &str = "ringwood-import-tree 2";
+/// The start of a journal of a release before 0.20.0, which does not name its namespace.
+const UNBOUND_KIND: &str = "ringwood-import-tree 1 ";
+
+/// Returns a text that identifies the client's namespace. The address stands in for the uid of a server
+/// that sends none.
+///
+/// # Errors
+/// If the namespace is missing, or the server stays unavailable.
+pub(crate) fn namespace_id(client: &Client, retry: &Retry) -> Result<String> {
+    let name = client.namespace();
+    let namespace = retry.run(|| client.admin().namespace(name).wait())?;
+    let uid = namespace.uid.unwrap_or_else(|| client.bases().join(","));
+    Ok(format!("{name} {uid}"))
+}
+
+fn unbound(path: &Path) -> anyhow::Error {
+    anyhow!(
+        "journal {} does not name its namespace, because a release before 0.20.0 or another command \
+         wrote it; remove it to start over",
+        path.display()
+    )
+}
+
+fn of_another_namespace(path: &Path) -> anyhow::Error {
+    anyhow!(
+        "journal {} belongs to another namespace or cluster, or the namespace has been restored or \
+         created again; remove it to start over",
+        path.display()
+    )
+}
+
+/// The size and the times of a file, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) len: u64,
-    pub(crate) modified_ns: u128,
+    modified_ns: i128,
+    /// The time of the last status change. It reveals a replacement that has kept the modification
+    /// time, as `cp -p` and `tar` do.
+    changed_ns: i128,
 }
 
-/// The set of files that the server has acknowledged.
-#[derive(Debug)]
+impl Stamp {
+    pub(crate) fn of(file: &Metadata) -> Self {
+        let time = |seconds: i64, ns: i64| i128::from(seconds) * 1_000_000_000 + i128::from(ns);
+        Self {
+            len: file.len(),
+            modified_ns: time(file.mtime(), file.mtime_nsec()),
+            changed_ns: time(file.ctime(), file.ctime_nsec()),
+        }
+    }
+}
+
+/// The set of files that the server has acknowledged. The default journal records nothing.
+#[derive(Debug, Default)]
 pub(crate) struct Journal {
     known: HashMap<Vec<u8>, Stamp>,
     out: Option<BufWriter<File>>,
 }
 
 impl Journal {
-    /// Opens or creates the journal of an import. Without a path, nothing is recorded.
+    /// Opens or creates the journal of an import into the `namespace` with this [id](namespace_id).
     ///
     /// # Errors
     /// If the file belongs to another import or is not a journal.
-    pub(crate) fn open(path: Option<&Path>, prefix: &[u8], root: &Path) -> Result<Self> {
-        let Some(path) = path else {
-            return Ok(Self {
-                known: HashMap::new(),
-                out: None,
-            });
-        };
+    pub(crate) fn open(path: &Path, prefix: &[u8], root: &Path, namespace: &str) -> Result<Self> {
         let root =
             fs::canonicalize(root).with_context(|| format!("cannot read {}", root.display()))?;
         let encode = |bytes: &[u8]| percent_encode(bytes, NON_ALPHANUMERIC).to_string();
-        let head = format!(
-            "{KIND} {} {}\n",
+        let source = format!(
+            "{KIND} {} {} ",
             encode(prefix),
             encode(root.as_os_str().as_encoded_bytes())
         );
+        let head = format!("{source}{}\n", encode(namespace.as_bytes()));
         let about = || format!("journal {}", path.display());
         let mut file = OpenOptions::new()
             .read(true)
@@ -72,10 +120,14 @@ impl Journal {
             .map_or(0, |at| at + 1);
         let text = std::str::from_utf8(&text[..whole]).with_context(about)?;
         if whole > 0 && !text.starts_with(&head) {
-            bail!(
-                "{} belongs to another import; remove it or choose another file",
-                about()
-            );
+            return Err(match text {
+                _ if text.starts_with(UNBOUND_KIND) => unbound(path),
+                _ if text.starts_with(&source) => of_another_namespace(path),
+                _ => anyhow!(
+                    "{} belongs to another import; remove it or choose another file",
+                    about()
+                ),
+            });
         }
         let known = text.lines().skip(1).map(parse).collect::<Option<_>>();
         let known =
@@ -105,7 +157,12 @@ impl Journal {
     pub(crate) fn add(&mut self, key: &[u8], stamp: Stamp, hash: &str) -> Result<()> {
         if let Some(out) = &mut self.out {
             let key = percent_encode(key, NON_ALPHANUMERIC);
-            writeln!(out, "{key} {} {} {hash}", stamp.len, stamp.modified_ns)
+            let Stamp {
+                len,
+                modified_ns,
+                changed_ns,
+            } = stamp;
+            writeln!(out, "{key} {len} {modified_ns} {changed_ns} {hash}")
                 .context("cannot write the journal")?;
         }
         Ok(())
@@ -129,6 +186,7 @@ fn parse(line: &str) -> Option<(Vec<u8>, Stamp)> {
     let stamp = Stamp {
         len: words.next()?.parse().ok()?,
         modified_ns: words.next()?.parse().ok()?,
+        changed_ns: words.next()?.parse().ok()?,
     };
     words.next().map(|_| (key, stamp))
 }
@@ -139,8 +197,16 @@ fn parse(line: &str) -> Option<(Vec<u8>, Stamp)> {
 pub(crate) struct Progress {
     /// Identifies the transfer, so that another transfer cannot resume from this record.
     pub(crate) what: String,
-    /// Bytes of the file that an export has written. An import leaves this field at zero, except in
-    /// releases up to 0.3.0, whose imports count lines instead of records in `items`.
+    /// The [id](namespace_id) of the namespace of an import or an export.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) namespace: Option<String>,
+    /// The SHA-256 digest of the writes in the completed items of an import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<String>,
+    /// The data that the earlier runs have left out.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) omissions: Omissions,
+    /// Bytes of the file that an export has written.
     pub(crate) offset: u64,
     /// Whether an export writes to a temporary file, because it replaces an earlier one. Releases
     /// before 0.17.0 reject the field.
@@ -167,6 +233,10 @@ pub(crate) struct Progress {
     pub(crate) items: u64,
 }
 
+fn is_default(omissions: &Omissions) -> bool {
+    *omissions == Omissions::default()
+}
+
 /// The file that stores a [`Progress`] record.
 #[derive(Debug)]
 pub(crate) struct ProgressFile {
@@ -179,8 +249,31 @@ impl ProgressFile {
     /// # Errors
     /// If the file belongs to another transfer or cannot be parsed.
     pub(crate) fn open(path: Option<&Path>, what: String) -> Result<(Self, Progress)> {
+        Self::open_for(path, what, None)
+    }
+
+    /// Like [`Self::open`], for a journal that is valid only in the client's namespace.
+    ///
+    /// # Errors
+    /// Also if the file belongs to another namespace, or the server stays unavailable.
+    pub(crate) fn open_bound(
+        path: Option<&Path>,
+        what: String,
+        client: &Client,
+        retry: &Retry,
+    ) -> Result<(Self, Progress)> {
+        let namespace = path.map(|_| namespace_id(client, retry)).transpose()?;
+        Self::open_for(path, what, namespace)
+    }
+
+    fn open_for(
+        path: Option<&Path>,
+        what: String,
+        namespace: Option<String>,
+    ) -> Result<(Self, Progress)> {
         let begin = Progress {
             what,
+            namespace,
             ..Progress::default()
         };
         let progress_file = Self {
@@ -196,12 +289,18 @@ impl ProgressFile {
             Err(error) => return Err(error).with_context(about),
         };
         let progress: Progress = serde_json::from_slice(&text).with_context(about)?;
+        if begin.namespace.is_some() && progress.namespace.is_none() {
+            return Err(unbound(path));
+        }
         if progress.what != begin.what {
             bail!(
                 "{} belongs to another transfer ({}); remove it or choose another file",
                 about(),
                 progress.what
             );
+        }
+        if progress.namespace != begin.namespace {
+            return Err(of_another_namespace(path));
         }
         Ok((progress_file, progress))
     }
@@ -241,13 +340,14 @@ mod tests {
     const STAMP: Stamp = Stamp {
         len: 3,
         modified_ns: 77,
+        changed_ns: 78,
     };
 
     #[test]
     fn journal_keeps_entries_and_drops_a_torn_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
-        let open = || Journal::open(Some(&path), b"p/", directory.path());
+        let open = || Journal::open(&path, b"p/", directory.path(), "n");
         let mut journal = open().unwrap();
         journal.add(b"p/a b\xff", STAMP, "00").unwrap();
         journal.add(b"p/c", STAMP, "00").unwrap();
@@ -271,10 +371,10 @@ mod tests {
     fn a_journal_of_something_else_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("journal");
-        drop(Journal::open(Some(&path), b"p/", directory.path()).unwrap());
-        assert!(Journal::open(Some(&path), b"q/", directory.path()).is_err());
+        drop(Journal::open(&path, b"p/", directory.path(), "n").unwrap());
+        assert!(Journal::open(&path, b"q/", directory.path(), "n").is_err());
         fs::write(&path, "my diary\n").unwrap();
-        assert!(Journal::open(Some(&path), b"p/", directory.path()).is_err());
+        assert!(Journal::open(&path, b"p/", directory.path(), "n").is_err());
         assert_eq!(fs::read_to_string(&path).unwrap(), "my diary\n");
     }
 

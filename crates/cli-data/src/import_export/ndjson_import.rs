@@ -6,22 +6,24 @@ use clap::Args;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
-use ringwood_cli_core::text_input::json::{JsonObject, JsonObjects};
+use ringwood_cli_core::text_input::json::JsonObjects;
 use ringwood_cli_core::text_input::{InputError, TextReader};
-use ringwood_cli_core::ui::output::Format;
+use ringwood_cli_core::ui::output::{self, Format};
 use serde::de::{Error as _, IgnoredAny, IntoDeserializer};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::collections::Part;
-use super::import::{Extent, ImportArgs, Put, RECORD_LEN_MAX, Source, Writes, key_of};
+use super::import::{
+    Fields, ImportArgs, MissingTtl, Put, RECORD_LEN_MAX, Record, Source, Write, key_of,
+};
 use super::large::Upload;
 use super::value_field::{self, DefaultEncoding, as_integer};
 
 /// Import keys from newline-delimited JSON, as written by `export ndjson`.
 ///
-/// Each item has `key` or `key64` (base64url), and `value` (base64, or text with
-/// `"encoding":"utf8"`). Optional fields are `content_type`, and `expires_at` (Unix milliseconds)
+/// Each item has `key` or `key64` (base64url), `value`, and its `encoding` (utf8 or base64),
+/// which `--encoding` can supply. Optional fields are `content_type`, and `expires_at` (Unix milliseconds)
 /// or `ttl` (seconds, or "never"). Items for the same key are applied in order. The items may also
 /// be indented, or be the elements of a JSON array. A part of a hash, set, list or sorted set has
 /// `type`, `offset` and `elements` instead of `value`. A part of a large value also has `size` and
@@ -40,17 +42,13 @@ impl ImportNdjson {
     /// # Errors
     /// If the input cannot be read, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let name = if self.encoding.is_utf8() {
-            "ndjson (utf8)"
-        } else {
-            "ndjson"
-        };
         let items = Items {
             objects: JsonObjects::new(self.import.open()?, RECORD_LEN_MAX),
             encoding: self.encoding,
+            fields: self.import.fields.clone(),
             format,
         };
-        self.import.run(client, format, name, items)
+        self.import.run(client, format, items)
     }
 }
 
@@ -80,9 +78,9 @@ struct Item {
     #[serde(deserialize_with = "list")]
     elements: Vec<Element>,
     more: Option<bool>,
+    /// Shows that the item is the response to a read, so its value has no expiry unless it names one.
+    version: Option<IgnoredAny>,
     // These fields describe the original write and do not apply to the import.
-    #[serde(rename = "version")]
-    _version: IgnoredAny,
     #[serde(rename = "revision")]
     _revision: IgnoredAny,
     #[serde(rename = "create_revision")]
@@ -101,77 +99,103 @@ struct Item {
 struct Items {
     objects: JsonObjects<TextReader<'static>>,
     encoding: DefaultEncoding,
+    fields: Option<Fields>,
     format: Format,
 }
 
 impl Source for Items {
-    type Record = JsonObject;
-
-    fn next(&mut self) -> Result<Option<(JsonObject, Extent)>, InputError> {
-        Ok(self.objects.next()?.map(|object| {
-            let (line, len) = (object.line, object.text.len());
-            (object, Extent { line, len })
-        }))
-    }
-
-    fn writes(&mut self, object: JsonObject) -> Result<Writes, InputError> {
-        let invalid = |why: String| InputError::at(object.line, why);
-        let mut item: Item = value_field::parse(&object)?;
-        if let Some(size) = item.size {
-            return self.large(item, size, object.line);
-        }
-        let is_collection = item.kind.is_some() || !item.elements.is_empty();
-        if !is_collection && item.offset.is_some() && item.value.is_some() {
-            return Err(invalid(missing_from_part("size")));
-        }
-        if is_collection || item.offset.is_some() {
-            return self.part(item).map(Writes::Part).map_err(invalid);
-        }
-        let values = std::mem::take(&mut item.values);
-        if values.is_empty() {
-            return Ok(Writes::Puts(vec![self.put(item).map_err(invalid)?]));
-        }
-        if !item.has_only_a_key() {
-            let why = "an item with `values` has its value, encoding, content type and expiry \
-                       in each element of that list, and not beside it";
-            return Err(invalid(why.to_owned()));
-        }
-        let (key, key64) = (item.key, item.key64);
-        let into_put = |item: Item| match item.size {
-            Some(_) => Err(invalid(
-                "a part of a large value cannot be in `values`".to_owned(),
-            )),
-            None => self
-                .put(Item {
-                    key: key.clone(),
-                    key64: key64.clone(),
-                    ..item
-                })
-                .map_err(invalid),
+    fn next(&mut self) -> Result<Option<Record>, InputError> {
+        let Some(mut object) = self.objects.next()? else {
+            for name in self.fields.iter().flat_map(Fields::never_found) {
+                output::warn(self.format, &format!("no item has the field {name:?}"));
+            }
+            return Ok(None);
         };
-        // Send the newest last, so that it wins in a last-write-wins namespace.
-        let puts: Result<_, _> = values.into_iter().rev().map(into_put).collect();
-        puts.map(Writes::Puts)
+        if let Some(fields) = &mut self.fields {
+            object = fields.select(&object)?;
+        }
+        let line = object.line;
+        let item: Item = value_field::parse(&object).map_err(suggest_fields)?;
+        // An export writes a line for each sibling of a key that has a large one.
+        let may_be_sibling = item.size.is_some();
+        let writes = match item.size {
+            Some(size) => vec![self.large(item, size, line)?],
+            None => self.writes(item).map_err(|why| InputError::at(line, why))?,
+        };
+        Ok(Some(Record {
+            line,
+            len: object.text.len(),
+            writes,
+            may_be_sibling,
+        }))
     }
 }
 
 impl Items {
-    fn put(&mut self, item: Item) -> Result<Put, String> {
-        let value = item.value.as_deref().unwrap_or_default();
+    /// Interprets an item that is not a part of a large value.
+    fn writes(&self, mut item: Item) -> Result<Vec<Write>, String> {
+        let is_collection = item.kind.is_some() || !item.elements.is_empty();
+        if !is_collection && item.offset.is_some() && item.value.is_some() {
+            return Err(missing_from_part("size"));
+        }
+        if is_collection || item.offset.is_some() {
+            return Ok(vec![Write::Part(self.part(item)?)]);
+        }
+        let values = std::mem::take(&mut item.values);
+        if values.is_empty() {
+            return Ok(vec![Write::Put(self.put(item)?)]);
+        }
+        if !item.has_only_a_key() {
+            let why = "an item with `values` has its value, encoding, content type and expiry \
+                       in each element of that list, and not beside it";
+            return Err(why.to_owned());
+        }
+        let into_put = |sibling: Item| {
+            if sibling.size.is_some() {
+                return Err("a part of a large value cannot be in `values`".to_owned());
+            }
+            let has_own_key = (sibling.key.is_some() || sibling.key64.is_some())
+                && (sibling.key != item.key || sibling.key64 != item.key64);
+            if has_own_key || !sibling.values.is_empty() || !sibling.elements.is_empty() {
+                let why = "an element of `values` cannot have another key, `values` or `elements`";
+                return Err(why.to_owned());
+            }
+            let (key, key64) = (item.key.clone(), item.key64.clone());
+            let put = self.put(Item {
+                key,
+                key64,
+                ..sibling
+            });
+            put.map(Write::Put)
+        };
+        // Send the newest last, so that it wins in a last-write-wins namespace.
+        values.into_iter().rev().map(into_put).collect()
+    }
+
+    fn put(&self, item: Item) -> Result<Box<Put>, String> {
         let entry = EntryReply {
             key: item.key,
             key64: item.key64,
-            encoding: Some(self.encoding.resolve(item.encoding, value, self.format)),
+            encoding: self
+                .encoding
+                .resolve(item.encoding, item.value.as_deref())?,
             value: item.value,
             content_type: item.content_type,
             expires_at: expiry_time(item.expires_at)?,
             ..EntryReply::default()
         };
-        Put::new(entry, item.ttl.map(as_integer))
+        let mut put = Put::new(entry, item.ttl.map(as_integer))?;
+        if item.version.is_some() {
+            put.missing_ttl = Some(MissingTtl::Never);
+        } else if item.encoding == Some(Encoding::Base64) && self.fields.is_none() {
+            // Before 0.20.0, an export wrote every value in this form, and left out `"ttl":"never"`.
+            put.missing_ttl = None;
+        }
+        Ok(put)
     }
 
     /// Reads all parts of the large value that starts with the item `first` on `line`.
-    fn large(&mut self, first: Item, size: u64, line: usize) -> Result<Writes, InputError> {
+    fn large(&mut self, first: Item, size: u64, line: usize) -> Result<Write, InputError> {
         let mut put = (self.large_part(first, size, 0)).map_err(|why| InputError::at(line, why))?;
         let (key, mut bytes) = put.take_value();
         let mut upload = Upload::new(key.to_vec(), size)?;
@@ -179,7 +203,7 @@ impl Items {
             upload.append(&bytes)?;
             let len = upload.len;
             if len == size {
-                return Ok(Writes::Large(upload, Box::new(put)));
+                return Ok(Write::Large(upload, put));
             }
             let Some(object) = self.objects.next()?.filter(|_| len < size) else {
                 let why =
@@ -202,7 +226,7 @@ impl Items {
     }
 
     /// Interprets an item as the part at `offset` of a value of `size` bytes.
-    fn large_part(&mut self, item: Item, size: u64, offset: u64) -> Result<Put, String> {
+    fn large_part(&self, item: Item, size: u64, offset: u64) -> Result<Box<Put>, String> {
         if item.kind.is_some() || !item.elements.is_empty() || !item.values.is_empty() {
             return Err(
                 "a part of a large value cannot have `type`, `elements` or `values`".into(),
@@ -222,8 +246,8 @@ impl Items {
     }
 
     /// Interprets an item as a part of a collection.
-    fn part(&mut self, item: Item) -> Result<Part, String> {
-        let (Some(kind), Some(first)) = (item.kind, item.elements.first()) else {
+    fn part(&self, item: Item) -> Result<Part, String> {
+        let Some(kind) = item.kind.filter(|_| !item.elements.is_empty()) else {
             return Err(
                 "a part of a collection needs `type` and at least one of `elements`".into(),
             );
@@ -242,12 +266,24 @@ impl Items {
         let body = CollectionBody {
             kind,
             offset: item.offset.unwrap_or(0),
-            encoding: (self.encoding).resolve(item.encoding, &first.value, self.format),
+            encoding: self.encoding.require(item.encoding)?,
             elements: item.elements,
             more: item.more.unwrap_or(false),
             expires_at: expiry_time(item.expires_at)?,
         };
         Ok(Part::new(key, body))
+    }
+}
+
+/// Adds the remedy to the error for an unknown field.
+fn suggest_fields(error: InputError) -> InputError {
+    match error {
+        InputError::Invalid { line, why } if why.starts_with("unknown field") => {
+            let field = why.split(", expected").next().unwrap_or_default();
+            let fix = "correct it, or name the fields to import, as in `--fields key=id,value`";
+            InputError::at(line, format!("{field}; {fix}"))
+        }
+        error => error,
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Seek};
+use std::io::{self, BufReader, IsTerminal, Seek};
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use anyhow::{Context, Result, ensure};
 use base64_simd::STANDARD;
 use bytes::Bytes;
 use clap::Args;
-use flate2::bufread::MultiGzDecoder;
 use ringwood_api::error::Code;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::retry::{Retry, RetryArgs};
+use ringwood_cli_core::text_input::gzip;
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_client::blocking::Wait;
 use ringwood_redis::collection::Shape;
@@ -31,7 +31,8 @@ use ringwood_service::data::record_to_json;
 use serde_json::json;
 
 use super::collections::Part;
-use super::import::{Put, Writes, now_ms};
+use super::import::{Put, Write, now_ms};
+use super::loss::{Loss, LossArgs};
 use super::redis_connection::{Connection, Endpoint};
 use super::summary::Summary;
 use super::window::{InFlight, Window};
@@ -63,6 +64,8 @@ pub(super) struct DatabaseArgs {
     #[arg(long, default_value_t = 32)]
     concurrency: usize,
     #[command(flatten)]
+    loss: LossArgs,
+    #[command(flatten)]
     pub(super) retry: RetryArgs,
 }
 
@@ -71,8 +74,6 @@ pub(super) struct Importer<'a> {
     args: &'a DatabaseArgs,
     retry: Arc<Retry>,
     format: Format,
-    /// Whether expiry times are sent as such, which needs release 0.17.0, instead of as TTLs.
-    pub(super) has_exact_times: bool,
     /// The sources of the libraries of functions that are not loaded yet.
     libraries: Vec<Bytes>,
     /// The client for the namespace of `database`.
@@ -126,11 +127,7 @@ impl ImportRdb {
 /// Reads `file` from its start, and decompresses it if it has the format of gzip.
 pub(super) fn decompressed(mut file: &File) -> io::Result<Box<dyn io::Read + '_>> {
     file.rewind()?;
-    let mut input = BufReader::new(file);
-    Ok(match input.fill_buf()? {
-        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(input)),
-        _ => Box::new(input),
-    })
+    gzip::decompressed(file)
 }
 
 /// Opens the input. A pipe is first copied to a temporary file.
@@ -171,7 +168,6 @@ impl<'a> Importer<'a> {
             args,
             retry: Arc::new(Retry::new(&args.retry)),
             format,
-            has_exact_times: false,
             libraries: Vec::new(),
             client: client.clone(),
             chosen,
@@ -184,7 +180,7 @@ impl<'a> Importer<'a> {
             window_size: 0,
             reads_ahead: false,
             in_flight: InFlight::default(),
-            summary: Summary::start(format, "items"),
+            summary: Summary::start(format, "items").allowing(&args.loss),
         })
     }
 
@@ -214,7 +210,7 @@ impl<'a> Importer<'a> {
         imported.context("the import is incomplete").and(outcome)
     }
 
-    /// Loads the libraries of functions through a Redis listener, and lists those that fail as skipped.
+    /// Loads the libraries of functions through a Redis listener, and reports those that fail as lost.
     pub(super) fn load_libraries(&mut self, connect: impl Fn() -> Result<Connection>) {
         for source in mem::take(&mut self.libraries) {
             let loaded = connect().and_then(|mut listener| {
@@ -228,7 +224,8 @@ impl<'a> Importer<'a> {
                     .split(|&byte| byte == b'\n')
                     .next()
                     .unwrap_or_default();
-                self.summary.skip(
+                self.summary.lose(
+                    Loss::Functions,
                     printable(first_line),
                     format!("FUNCTION LOAD failed: {error:#}"),
                 );
@@ -334,8 +331,9 @@ impl<'a> Importer<'a> {
                     expires_at: key.expires_at,
                     ..EntryReply::of_key(&key.name)
                 };
-                let put = Put::new(entry, None).map_err(anyhow::Error::msg)?;
-                self.queue(Writes::Puts(vec![put]), key.name.len() + size)
+                // A key without an expiry time stays, whatever the namespace's default TTL is.
+                let put = Put::new(entry, Some("never".into())).map_err(anyhow::Error::msg)?;
+                self.queue(Write::Put(put), key.name.len() + size)
             }
             Item::Element(shape, one) => {
                 let (kind, element) = match shape {
@@ -407,7 +405,7 @@ impl<'a> Importer<'a> {
         };
         self.part = Some((next, 0));
         self.queue(
-            Writes::Part(Part::new(
+            Write::Part(Part::new(
                 key.name.to_vec(),
                 CollectionBody { more, ..body },
             )),
@@ -415,11 +413,8 @@ impl<'a> Importer<'a> {
         )
     }
 
-    fn queue(&mut self, writes: Writes, size: usize) -> Result<()> {
-        match self.has_exact_times {
-            true => writes.add_exactly_to(&mut self.window, &mut self.summary),
-            false => writes.add_to(&mut self.window, &mut self.summary),
-        }
+    fn queue(&mut self, write: Write, size: usize) -> Result<()> {
+        write.add_to(&mut self.window);
         self.window_size += size;
         match self.window_size >= WINDOW_SIZE {
             true if self.reads_ahead => self.start_sending(),

@@ -147,8 +147,7 @@ impl ImportRedis {
         if self.source_insecure {
             output::warn(format, UNVERIFIED);
         }
-        let mut importer = Importer::new(client, &self.options, format)?;
-        importer.has_exact_times = true;
+        let importer = Importer::new(client, &self.options, format)?;
         let mut job = Job {
             args: &self,
             client,

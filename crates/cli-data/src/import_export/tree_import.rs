@@ -12,7 +12,6 @@ use std::mem;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
-use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
 use clap::Args;
@@ -25,7 +24,7 @@ use ringwood_client::blocking::{self, Wait};
 use sha2::{Digest, Sha256};
 use walkdir::WalkDir;
 
-use super::journal::{Journal, Stamp};
+use super::journal::{Journal, Stamp, namespace_id};
 use super::large::concerns_one_value;
 use super::summary::Summary;
 use super::workers::run_pipeline;
@@ -97,16 +96,15 @@ impl ImportTree {
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         fs::read_dir(&self.directory).map_err(|error| unreadable(&self.directory, error))?;
         let retry = Retry::new(&self.retry);
-        let mut journal = Journal::open(
-            self.journal.as_deref(),
-            self.prefix.as_bytes(),
-            &self.directory,
-        )?;
-        let known = Journal::open(
-            self.journal.as_deref(),
-            self.prefix.as_bytes(),
-            &self.directory,
-        )?;
+        let (mut journal, known) = match &self.journal {
+            Some(path) => {
+                let namespace = namespace_id(client, &retry)?;
+                let prefix = self.prefix.as_bytes();
+                let open = || Journal::open(path, prefix, &self.directory, &namespace);
+                (open()?, open()?)
+            }
+            None => Default::default(),
+        };
         let mut summary = Summary::start(format, "files");
         let meter = summary.meter();
         let store = |group| store_group(client, &retry, &known, &meter, group);
@@ -203,19 +201,13 @@ impl ImportTree {
         if !entry.file_type().is_file() {
             return other("is not a regular file");
         }
-        let (Ok(metadata), Ok(below)) = (entry.metadata(), path.strip_prefix(&self.directory))
+        let (Ok(metadata), Ok(below)) =
+            (path.symlink_metadata(), path.strip_prefix(&self.directory))
         else {
             return other("cannot be read");
         };
         let key = [self.prefix.as_bytes(), below.as_os_str().as_bytes()].concat();
-        let modified = metadata
-            .modified()
-            .ok()
-            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let stamp = Stamp {
-            len: metadata.len(),
-            modified_ns: modified.unwrap_or_default().as_nanos(),
-        };
+        let stamp = Stamp::of(&metadata);
         Entry::File { path, key, stamp }
     }
 }

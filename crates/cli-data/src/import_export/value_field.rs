@@ -1,14 +1,13 @@
 //! Interprets the `value` and the expiry of a JSON item, for `import ndjson`, `batch` and `txn`.
 //!
-//! A string is base64 unless the item or `--encoding` says otherwise. Many plain words are valid
-//! base64 too, so the command warns when it relies on that default, and `txn` has no default. An
-//! object, array, number or boolean is stored as its JSON text.
+//! A string needs an encoding, from its item or from `--encoding`. No default is safe, because many plain
+//! words, such as `disabled`, are valid base64 too. An object, array, number or boolean is stored as its
+//! JSON text.
 
 use clap::{Args, ValueEnum};
 use ringwood_api::json::Encoding;
 use ringwood_cli_core::text_input::InputError;
 use ringwood_cli_core::text_input::json::JsonObject;
-use ringwood_cli_core::ui::output::{self, Format};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -30,36 +29,38 @@ impl From<EncodingName> for Encoding {
 }
 
 /// The `--encoding` option of the commands that read JSON items.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct DefaultEncoding {
-    /// Encoding of the values that have no `encoding` field. The default is base64, with a warning.
+    /// Encoding of the string values that have no `encoding` field. Required if there are any.
     #[arg(long, value_enum, ignore_case = true)]
     encoding: Option<EncodingName>,
 }
 
 impl DefaultEncoding {
-    /// Returns whether `--encoding utf8` was given.
-    pub(super) fn is_utf8(&self) -> bool {
-        matches!(self.encoding, Some(EncodingName::Utf8))
+    /// Returns the encoding of a `value` whose item has `declared`. An empty value needs none.
+    ///
+    /// # Errors
+    /// As [`Self::require`].
+    pub(crate) fn resolve(
+        self,
+        declared: Option<Encoding>,
+        value: Option<&str>,
+    ) -> Result<Option<Encoding>, &'static str> {
+        match value.is_none_or(str::is_empty) {
+            true => Ok(declared),
+            false => self.require(declared).map(Some),
+        }
     }
 
-    /// Returns the encoding of `value`, whose item declares `declared`. Warns the first time that
-    /// base64 has to be assumed.
-    pub(crate) fn resolve(
-        &mut self,
-        declared: Option<Encoding>,
-        value: &str,
-        format: Format,
-    ) -> Encoding {
-        if declared.is_none() && self.encoding.is_none() && !value.is_empty() {
-            let warning = "a value has no `encoding` field, so base64 is assumed; if the values \
-                           are plain text, run the command again with `--encoding utf8`";
-            output::warn(format, warning);
-            self.encoding = Some(EncodingName::Base64);
-        }
-        declared
-            .or(self.encoding.map(Encoding::from))
-            .unwrap_or_default()
+    /// Returns the encoding of an item that has `declared`.
+    ///
+    /// # Errors
+    /// If neither the item nor the option names one.
+    pub(super) fn require(self, declared: Option<Encoding>) -> Result<Encoding, &'static str> {
+        declared.or(self.encoding.map(Encoding::from)).ok_or(
+            "the value has no `encoding` field; pass `--encoding utf8` if the values are plain \
+             text, or `--encoding base64`",
+        )
     }
 }
 

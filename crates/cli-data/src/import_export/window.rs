@@ -125,8 +125,8 @@ impl Window {
         (&mut self.lanes[lane], hasher.finish())
     }
 
-    /// Starts to send all items. A window with a large value is sent before this returns, because the
-    /// TTLs in a window that the caller fills meanwhile would start too late.
+    /// Starts to send all items. A window with a large value is sent before this returns, so that its
+    /// temporary files are gone before the caller fills the next one.
     pub(super) fn send(mut self, client: &Client, retry: &Arc<Retry>) -> InFlight {
         let (uploading, uploads_ended) = mpsc::channel::<()>();
         let start = move |lane: Lane| {

@@ -42,7 +42,7 @@ impl Batch {
     ///
     /// # Errors
     /// [`ClientError`], or if the input cannot be read. Earlier chunks have been applied.
-    pub fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
+    pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let (mut succeeded, mut failed) = (0, 0);
         let limits = client.limits()?;
         let mut chunk = Chunk::new(limits.batch_items, batch_capacity(&limits));
@@ -61,11 +61,7 @@ impl Batch {
             Ok(())
         };
         let input = text_input::open(self.file.as_deref())?;
-        let read = for_each_item(input, |mut item| {
-            if item.op == Operation::Put {
-                let value = item.value.as_deref().unwrap_or_default();
-                item.encoding = Some(self.encoding.resolve(item.encoding, value, format));
-            }
+        let read = for_each_item(input, self.encoding, |mut item| {
             item.ttl = item.ttl.map(value_field::as_integer);
             display.request_text(&mut item);
             let item = json!(item);
@@ -142,13 +138,17 @@ enum Read {
 ///
 /// The items are validated here, because the server rejects a whole request for one malformed item
 /// and cannot name its line.
-fn for_each_item(input: impl BufRead, mut each: impl FnMut(Item) -> Result<()>) -> Result<Read> {
+fn for_each_item(
+    input: impl BufRead,
+    encoding: DefaultEncoding,
+    mut each: impl FnMut(Item) -> Result<()>,
+) -> Result<Read> {
     // A batch body is one object, and may have any size.
     let mut objects = JsonObjects::new(input, usize::MAX);
     let mut items = Vec::new();
     loop {
         let read = match objects.next() {
-            Ok(Some(object)) => parse_items(&object, &mut items),
+            Ok(Some(object)) => parse_items(&object, encoding, &mut items),
             Ok(None) => return Ok(Read::Complete),
             Err(error) => Err(error),
         };
@@ -166,10 +166,14 @@ fn for_each_item(input: impl BufRead, mut each: impl FnMut(Item) -> Result<()>) 
 }
 
 /// Appends a single item, or the items of a batch body up to the first invalid one.
-fn parse_items(object: &JsonObject, items: &mut Vec<Item>) -> Result<(), InputError> {
+fn parse_items(
+    object: &JsonObject,
+    encoding: DefaultEncoding,
+    items: &mut Vec<Item>,
+) -> Result<(), InputError> {
     let fields = object.fields()?;
     let Some(list) = fields.iter().find(|field| field.name == "items") else {
-        items.push(parse_item(object)?);
+        items.push(parse_item(object, encoding)?);
         return Ok(());
     };
     if let Some(other) = fields.iter().find(|field| field.name != "items") {
@@ -184,19 +188,24 @@ fn parse_items(object: &JsonObject, items: &mut Vec<Item>) -> Result<(), InputEr
     }
     let mut objects = list.objects();
     while let Some(object) = objects.next()? {
-        items.push(parse_item(&object)?);
+        items.push(parse_item(&object, encoding)?);
     }
     Ok(())
 }
 
-fn parse_item(object: &JsonObject) -> Result<Item, InputError> {
-    value_field::parse(object).map_err(|error| match error {
+fn parse_item(object: &JsonObject, encoding: DefaultEncoding) -> Result<Item, InputError> {
+    let mut item: Item = value_field::parse(object).map_err(|error| match error {
         InputError::Invalid { line, why } if why == "missing field `op`" => {
             let fix = "add it, or store items without `op` with `ringwood import ndjson`";
             InputError::at(line, format!("{why}; {fix}"))
         }
         error => error,
-    })
+    })?;
+    if item.op == Operation::Put {
+        let resolved = encoding.resolve(item.encoding, item.value.as_deref());
+        item.encoding = resolved.map_err(|why| InputError::at(object.line, why))?;
+    }
+    Ok(item)
 }
 
 #[cfg(test)]
@@ -205,7 +214,7 @@ mod tests {
 
     fn items(text: &str) -> Result<usize> {
         let mut count = 0;
-        match for_each_item(text.as_bytes(), |_| {
+        match for_each_item(text.as_bytes(), DefaultEncoding::default(), |_| {
             count += 1;
             Ok(())
         })? {

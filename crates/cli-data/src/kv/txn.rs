@@ -1,9 +1,7 @@
 //! The `txn` command: reads one transaction as JSON and runs it in a strong namespace.
 //!
-//! Unlike `batch`, the command sends nothing unless the whole input is valid. It also assumes no
-//! encoding: `done` is both text and base64, and a transaction that ran with the wrong one cannot
-//! simply be run again. Every request has an idempotency key, so the command can resolve an unknown
-//! outcome by sending it again.
+//! Unlike `batch`, the command sends nothing unless the whole input is valid. Every request has an
+//! idempotency key, so the command can resolve an unknown outcome by sending it again.
 
 use std::io::{self, BufRead};
 use std::path::PathBuf;
@@ -25,7 +23,7 @@ use serde_json::Value;
 
 use super::display::ValueDisplay;
 use crate::idempotency::new_idempotency_key;
-use crate::import_export::value_field::{self, EncodingName};
+use crate::import_export::value_field::{self, DefaultEncoding};
 
 /// The maximum size of the input, in bytes. It exceeds every server's limit.
 const INPUT_LEN_MAX: usize = 64 << 20;
@@ -50,9 +48,8 @@ pub struct Txn {
     /// minutes. The default is a random key.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     idempotency_key: Option<String>,
-    /// Encoding of the string values that have no `encoding` field. Required if there are any.
-    #[arg(long, value_enum, ignore_case = true)]
-    encoding: Option<EncodingName>,
+    #[command(flatten)]
+    encoding: DefaultEncoding,
     #[command(flatten)]
     display: ValueDisplay,
 }
@@ -64,7 +61,7 @@ impl Txn {
     /// If the input is invalid, or the request fails.
     pub fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let text = text_input::open(self.file.as_deref())?;
-        let mut input = match Input::read(text, self.encoding.map(Encoding::from)) {
+        let mut input = match Input::read(text, self.encoding) {
             Ok(input) => input,
             Err(InputError::Io(error)) => return Err(error).context("cannot read the transaction"),
             Err(InputError::Invalid { line, why }) => {
@@ -135,7 +132,7 @@ struct Input {
 
 impl Input {
     /// Reads the transaction. `encoding` applies to the values that name none.
-    fn read(text: impl BufRead, encoding: Option<Encoding>) -> Result<Self, InputError> {
+    fn read(text: impl BufRead, encoding: DefaultEncoding) -> Result<Self, InputError> {
         let mut objects = JsonObjects::new(text, INPUT_LEN_MAX);
         let object = objects.next()?;
         let object = object.ok_or_else(|| InputError::at(1, "the input is empty"))?;
@@ -149,7 +146,7 @@ impl Input {
         }
     }
 
-    fn parse(object: &JsonObject, encoding: Option<Encoding>) -> Result<Self, InputError> {
+    fn parse(object: &JsonObject, encoding: DefaultEncoding) -> Result<Self, InputError> {
         let operations = |field| list(field, |one| operation(one, encoding));
         let (fields, mut input) = (object.fields()?, Self::default());
         for (index, field) in fields.iter().enumerate() {
@@ -193,10 +190,11 @@ fn list<T>(
     Ok(all)
 }
 
-fn condition(object: &JsonObject, default: Option<Encoding>) -> Result<TxnCondition, InputError> {
+fn condition(object: &JsonObject, default: DefaultEncoding) -> Result<TxnCondition, InputError> {
     let given: TxnCondition = value_field::parse_untyped(object)?;
     Ok(TxnCondition {
-        encoding: encoding_of(object, given.value.as_deref(), given.encoding, default)?,
+        encoding: (default.resolve(given.encoding, given.value.as_deref()))
+            .map_err(|why| InputError::at(object.line, why))?,
         revision: given.revision.map(quoted_number),
         create_revision: given.create_revision.map(quoted_number),
         lease: given.lease.map(quoted_number),
@@ -204,10 +202,11 @@ fn condition(object: &JsonObject, default: Option<Encoding>) -> Result<TxnCondit
     })
 }
 
-fn operation(object: &JsonObject, default: Option<Encoding>) -> Result<TxnOperation, InputError> {
+fn operation(object: &JsonObject, default: DefaultEncoding) -> Result<TxnOperation, InputError> {
     let given: TxnOperation = value_field::parse(&with_integer_amount(object)?)?;
     Ok(TxnOperation {
-        encoding: encoding_of(object, given.value.as_deref(), given.encoding, default)?,
+        encoding: (default.resolve(given.encoding, given.value.as_deref()))
+            .map_err(|why| InputError::at(object.line, why))?,
         ttl: given.ttl.map(value_field::as_integer),
         lease: given.lease.map(quoted_number),
         ..given
@@ -225,22 +224,6 @@ fn with_integer_amount(object: &JsonObject) -> Result<JsonObject, InputError> {
         }
     }
     Ok(JsonObject { text, line })
-}
-
-/// Returns the encoding to send for the `value` of `object`.
-fn encoding_of(
-    object: &JsonObject,
-    value: Option<&str>,
-    declared: Option<Encoding>,
-    default: Option<Encoding>,
-) -> Result<Option<Encoding>, InputError> {
-    if value.is_none_or(str::is_empty) {
-        return Ok(declared);
-    }
-    let why = "the value has no `encoding` field; pass `--encoding utf8` if the values are plain \
-               text, or `--encoding base64`";
-    let encoding = declared.or(default).map(Some);
-    encoding.ok_or_else(|| InputError::at(object.line, why))
 }
 
 /// Converts `41` to `"41"`, the form of revisions and lease ids in the API. The parser has kept all
@@ -262,7 +245,7 @@ mod tests {
             "then": [{"op": "put", "key": "a", "value": 7, "ttl": "60", "lease": 5}],
             "else": [{"op": "increment", "by": "-30"},
                      {"op": "increment", "by": 9007199254740993.0}]}"#;
-        let input = Input::read(text.as_bytes(), None).unwrap();
+        let input = Input::read(text.as_bytes(), DefaultEncoding::default()).unwrap();
         assert_eq!(input.condition_lines, [2, 2]);
         let body = json!(input.body);
         assert_eq!(body["if"][0]["revision"], "18446744073709551615");
@@ -290,7 +273,9 @@ mod tests {
             ("{\"then\":[\n{\"by\":\"1.500\"}]}", 2, "\"1.500\""),
             ("{\"if\":[\n{\"value\":\"done\"}]}", 2, "--encoding utf8"),
         ] {
-            let Err(InputError::Invalid { line, why }) = Input::read(text.as_bytes(), None) else {
+            let Err(InputError::Invalid { line, why }) =
+                Input::read(text.as_bytes(), DefaultEncoding::default())
+            else {
                 panic!("{text} was accepted");
             };
             assert!(

@@ -42,8 +42,14 @@ fn write_inputs(directory: &Path) {
     let write = |name, text| fs::write(directory.join(name), text).unwrap();
     fs::create_dir(directory.join("tree")).unwrap();
     write("tree/k", "v");
-    write("batch.json", r#"{"op":"put","key":"k","value":"dg=="}"#);
-    write("keys.ndjson", r#"{"key":"k","value":"dg=="}"#);
+    write(
+        "batch.json",
+        r#"{"op":"put","key":"k","value":"v","encoding":"utf8"}"#,
+    );
+    write(
+        "keys.ndjson",
+        r#"{"key":"k","value":"v","encoding":"utf8"}"#,
+    );
 }
 
 fn run_at(url: &str, directory: &Path, line: &str) -> Ran {

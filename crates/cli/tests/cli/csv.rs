@@ -41,7 +41,7 @@ fn export_imports_back_byte_for_byte() {
         .chain([&b"\xfb\xff"[..]]);
     let item = |bytes| {
         let (key, value) = (URL_SAFE_NO_PAD.encode(bytes), STANDARD.encode(bytes));
-        json!({ "key64": key, "value": value }).to_string()
+        json!({ "key64": key, "value": value, "encoding": "base64" }).to_string()
     };
     let mut items: String = samples.map(item).collect();
     items += r#"{"key":"typed","value":"","ttl":5000,"content_type":"text/csv; header=\"a,b\""}"#;
@@ -60,12 +60,6 @@ fn export_imports_back_byte_for_byte() {
         imported.assert_ok();
         let (copied, copied_deadlines) = entries(&server, namespace);
         assert_eq!(copied, expected, "{table}");
-        for (copy, original) in copied_deadlines.iter().zip(&deadlines) {
-            // A copy expires later by the rounding to seconds and the duration of the request.
-            assert!(
-                copy.unwrap_or(0).abs_diff(original.unwrap_or(0)) < 60_000,
-                "{table}"
-            );
-        }
+        assert_eq!(copied_deadlines, deadlines, "{table}");
     }
 }

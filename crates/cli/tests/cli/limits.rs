@@ -32,7 +32,9 @@ fn commands_keep_to_the_limits_of_the_server() {
     let server = Server::start_with(&directory.path().join("data"), &few);
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let (items, lines, tree) = (path("items"), path("lines"), path("tree"));
-    let batch = |n| format!("{{\"op\":\"put\",\"key\":\"k/{n:02}\",\"value\":\"dg==\"}}\n");
+    let batch = |n| {
+        format!("{{\"op\":\"put\",\"key\":\"k/{n:02}\",\"value\":\"v\",\"encoding\":\"utf8\"}}\n")
+    };
     fs::write(&items, (0..25).map(batch).collect::<String>()).unwrap();
     let check = |arguments: &[&str], reported: usize| {
         let ran = server.run(arguments);
@@ -74,7 +76,9 @@ fn commands_keep_to_the_limits_of_the_server() {
 fn commands_follow_the_cursor_of_an_empty_page() {
     let (directory, server) = Server::temporary();
     let delete = |n| format!("{{\"op\":\"delete\",\"key\":\"bench/{n:05}\"}}\n");
-    let put = |n| format!("{{\"op\":\"put\",\"key\":\"bench/z{n}\",\"value\":\"dg==\"}}\n");
+    let put = |n| {
+        format!("{{\"op\":\"put\",\"key\":\"bench/z{n}\",\"value\":\"v\",\"encoding\":\"utf8\"}}\n")
+    };
     // The first page ends after 10,000 of the deleted keys.
     let items: String = (0..12_000).map(delete).chain((0..3).map(put)).collect();
     let path = directory.path().join("items");

@@ -1,7 +1,7 @@
 //! Maps the header of a CSV import to columns, and each row to a put.
 //!
 //! Keys and values are stored exactly as their cells spell them. An unknown column is an error unless
-//! the user ignores it by name, because a misspelled expiry column would store the values for ever.
+//! the user ignores it or selects the others, because a misspelled expiry column would store the values for ever.
 
 use clap::Args;
 use percent_encoding::percent_decode_str;
@@ -9,7 +9,7 @@ use ringwood_api::json::{Encoding, EntryReply};
 use ringwood_cli_core::text_input::excerpt;
 use serde_json::Value;
 
-use crate::import_export::import::Put;
+use crate::import_export::import::{Fields, MissingTtl, Put};
 use crate::import_export::value_field::{EncodingName, whole_number};
 
 /// The `escape` cell of a row whose cells lose one leading apostrophe in an import.
@@ -60,17 +60,30 @@ impl Column {
 #[derive(Args, Debug)]
 pub(super) struct ColumnArgs {
     /// Name of the column that holds the keys.
-    #[arg(long, value_name = "NAME", default_value = "key")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "key",
+        conflicts_with = "fields"
+    )]
     key_column: String,
     /// Name of the column that holds the values.
-    #[arg(long, value_name = "NAME", default_value = "value")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "value",
+        conflicts_with = "fields"
+    )]
     value_column: String,
     /// Do not import this column. Can be repeated.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with = "fields")]
     ignore_column: Vec<String>,
     /// Encoding of the values that have no `encoding` cell.
     #[arg(long, value_enum, ignore_case = true, default_value = "utf8")]
     encoding: EncodingName,
+    /// The value of `--fields`, which all imports of records share.
+    #[arg(skip)]
+    pub(super) fields: Option<Fields>,
 }
 
 impl ColumnArgs {
@@ -82,39 +95,39 @@ impl ColumnArgs {
 
     /// Describes the header for the message that it is missing.
     pub(super) fn expected_header(&self) -> String {
+        let title = |column| self.title(column).unwrap_or("key64");
         format!(
             "header with the columns {:?} and {:?}, separated by a comma, semicolon or tab; add a \
-             header, or name the columns with --key-column and --value-column",
-            self.key_column, self.value_column
+             header, or name the columns with `--fields key=NAME,value=NAME`",
+            title(Column::Key),
+            title(Column::Value)
         )
     }
 
-    /// Describes the options that decide which keys and values are stored.
-    pub(super) fn describe(&self) -> String {
-        let encoding = match self.encoding {
-            EncodingName::Base64 => "base64",
-            EncodingName::Utf8 => "utf8",
-        };
-        format!("{:?}, {:?}, {encoding}", self.key_column, self.value_column)
+    /// Returns the title of `column` in the file, or `None` if `--fields` leaves it out.
+    fn title(&self, column: Column) -> Option<&str> {
+        match (&self.fields, column) {
+            (Some(fields), _) => fields.source(column.name()),
+            (None, Column::Key) => Some(&self.key_column),
+            (None, Column::Value) => Some(&self.value_column),
+            (None, _) => Some(column.name()),
+        }
     }
 
     fn column(&self, title: &str) -> Option<Column> {
         let title = normalized(title);
-        // The two columns that the user can rename take precedence over the fixed names.
-        let renamed = [
-            (Column::Key, &*self.key_column),
-            (Column::Value, &*self.value_column),
-        ];
-        let fixed = Column::ALL
-            .into_iter()
-            .filter(|column| !matches!(column, Column::Key | Column::Value))
-            .map(|column| (column, column.name()));
-        let mut names = renamed.into_iter().chain(fixed);
-        let found = names.find(|(_, name)| normalized(name) == title);
-        found.map(|(column, _)| column)
+        // The key and the value come first, because they may take the title of another column.
+        let mut columns = [Column::Key, Column::Value].into_iter().chain(Column::ALL);
+        columns.find(|&column| {
+            self.title(column)
+                .is_some_and(|name| normalized(name) == title)
+        })
     }
 
     fn ignores(&self, title: &str) -> bool {
+        if self.fields.is_some() {
+            return self.column(title).is_none();
+        }
         let mut ignored = self.ignore_column.iter();
         ignored.any(|name| normalized(name) == normalized(title))
     }
@@ -140,7 +153,7 @@ impl Columns {
     /// Interprets a header.
     ///
     /// # Errors
-    /// A description of an unknown or repeated column.
+    /// A description of an unknown, repeated or missing column.
     pub(super) fn new(titles: Vec<String>, arguments: &ColumnArgs) -> Result<Self, String> {
         let mut columns = Vec::new();
         for title in titles.iter().map(|title| title.trim()) {
@@ -150,8 +163,8 @@ impl Columns {
                 None => {
                     let known = Column::ALL.map(Column::name).join(", ");
                     return Err(format!(
-                        "unknown column {title:?}; rename it to one of {known}, or pass \
-                         --ignore-column {title:?}"
+                        "unknown column {title:?}; rename it to one of {known}, or name the \
+                         columns to import, as in `--fields key,value`"
                     ));
                 }
                 column if columns.contains(&column) => {
@@ -161,6 +174,18 @@ impl Columns {
             };
             columns.push(column);
         }
+        for column in Column::ALL
+            .into_iter()
+            .filter(|_| arguments.fields.is_some())
+        {
+            if let Some(title) = arguments.title(column)
+                && !columns.contains(&Some(column))
+            {
+                return Err(format!(
+                    "--fields names {title:?}, but the header has no such column"
+                ));
+            }
+        }
         Ok(Self {
             titles,
             columns,
@@ -169,11 +194,16 @@ impl Columns {
         })
     }
 
+    /// Returns whether `export csv` has written the file. Only an export has the column `escape`.
+    pub(super) fn is_export(&self) -> bool {
+        self.columns.contains(&Some(Column::Escape))
+    }
+
     /// Converts a row.
     ///
     /// # Errors
     /// A description of the problem with the row.
-    pub(super) fn put(&self, cells: &[String]) -> Result<Put, String> {
+    pub(super) fn put(&self, cells: &[String]) -> Result<Box<Put>, String> {
         self.check_shape(cells)?;
         let raw = |column| {
             let at = self.columns.iter().position(|&one| one == Some(column))?;
@@ -213,7 +243,12 @@ impl Columns {
             expires_at: setting(Column::ExpiresAt).map(parse_expiry).transpose()?,
             ..EntryReply::default()
         };
-        Put::new(entry, setting(Column::Ttl).map(parse_ttl).transpose()?)
+        let mut put = Put::new(entry, setting(Column::Ttl).map(parse_ttl).transpose()?)?;
+        // Before 0.20.0, an export had no column `ttl` in which to write `never`.
+        if self.is_export() && !self.columns.contains(&Some(Column::Ttl)) {
+            put.missing_ttl = Some(MissingTtl::Never);
+        }
+        Ok(put)
     }
 
     /// Checks that the row has a cell under every title, and no content elsewhere.

@@ -4,12 +4,12 @@ use anyhow::{Context, Result};
 use clap::Args;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, UsageError};
-use ringwood_cli_core::text_input::table::{Row, Table};
+use ringwood_cli_core::text_input::table::{Quotes, Row, Table};
 use ringwood_cli_core::text_input::{InputError, TextReader};
 use ringwood_cli_core::ui::output::{self, Format};
 
 use super::columns::{ColumnArgs, Columns};
-use crate::import_export::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, Writes};
+use crate::import_export::import::{ImportArgs, RECORD_LEN_MAX, Record, Source, Write};
 
 /// Import keys from a CSV file with a header row.
 ///
@@ -20,6 +20,10 @@ use crate::import_export::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, W
 pub struct ImportCsv {
     #[command(flatten)]
     columns: ColumnArgs,
+    /// Whether quotes enclose cells as in CSV, or are part of the data. The default is `csv`, unless
+    /// the rows of a tab-separated file show otherwise.
+    #[arg(long, value_enum, value_name = "MEANING")]
+    quotes: Option<Quotes>,
     #[command(flatten)]
     import: ImportArgs,
 }
@@ -30,8 +34,9 @@ impl ImportCsv {
     /// # Errors
     /// If the input cannot be read or has no valid header, or the server stays unavailable or
     /// rejects the whole import.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let rows = match Rows::open(self.import.open()?, &self.columns, format) {
+    pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
+        self.columns.fields.clone_from(&self.import.fields);
+        let rows = match Rows::open(self.import.open()?, &self.columns, self.quotes, format) {
             Ok(rows) => rows,
             Err(InputError::Io(error)) => return Err(error).context("cannot read the input"),
             Err(InputError::Invalid { line, why }) => {
@@ -39,8 +44,7 @@ impl ImportCsv {
                 return Err(UsageError::new(message).into());
             }
         };
-        let name = format!("csv ({})", self.columns.describe());
-        self.import.run(client, format, &name, rows)
+        self.import.run(client, format, rows)
     }
 }
 
@@ -55,13 +59,17 @@ impl Rows {
     fn open(
         input: TextReader<'static>,
         arguments: &ColumnArgs,
+        quotes: Option<Quotes>,
         format: Format,
     ) -> Result<Self, InputError> {
         let is_header = |cells: &[String]| arguments.is_header(cells);
         let expected = arguments.expected_header();
-        let (Row { cells, line }, table) =
+        let (Row { cells, line }, mut table) =
             Table::open(input, RECORD_LEN_MAX, is_header, &expected)?;
         let columns = Columns::new(cells, arguments).map_err(|why| InputError::at(line, why))?;
+        if let Some(quotes) = quotes.or(columns.is_export().then_some(Quotes::Csv)) {
+            table.set_quotes(quotes);
+        }
         if line > 1 {
             let warning = format!("the header is on line {line}; the lines above it are ignored");
             output::warn(format, &warning);
@@ -75,16 +83,22 @@ impl Rows {
 }
 
 impl Source for Rows {
-    type Record = Row;
-
-    fn next(&mut self) -> Result<Option<(Row, Extent)>, InputError> {
-        Ok(self.table.next()?.map(|row| {
-            let (line, len) = (row.line, row.cells.iter().map(String::len).sum());
-            (row, Extent { line, len })
-        }))
-    }
-
-    fn writes(&mut self, row: Row) -> Result<Writes, InputError> {
+    fn next(&mut self) -> Result<Option<Record>, InputError> {
+        let was_literal = self.table.has_inferred_literal_quotes();
+        let Some(row) = self.table.next()? else {
+            return Ok(None);
+        };
+        if !was_literal
+            && self.table.has_inferred_literal_quotes()
+            && row.cells.iter().any(|cell| cell.starts_with('"'))
+        {
+            let warning = format!(
+                "line {} shows that quotes are data in this file, so each line is one row; if they \
+                 enclose cells, pass `--quotes csv`",
+                row.line
+            );
+            output::warn(self.format, &warning);
+        }
         let put = self.columns.put(&row.cells);
         let put = put.map_err(|why| InputError::at(row.line, why))?;
         if matches!(
@@ -97,6 +111,11 @@ impl Source for Rows {
             );
             output::warn(self.format, &warning);
         }
-        Ok(Writes::Puts(vec![put]))
+        Ok(Some(Record {
+            line: row.line,
+            len: row.cells.iter().map(String::len).sum(),
+            writes: vec![Write::Put(put)],
+            may_be_sibling: self.columns.is_export(),
+        }))
     }
 }

@@ -50,8 +50,9 @@ pub(super) fn store(client: &Client, files: &[Option<(&Path, &[u8])>]) -> Vec<Op
         Ok(PutReport::AllStored) => {}
         Ok(PutReport::Each(report)) => {
             let sent = hashes.iter_mut().filter(|hash| hash.is_some());
-            for (hash, result) in sent.zip(&report.results) {
-                hash.take_if(|_| result.status != "stored");
+            let mut results = report.results.iter();
+            for hash in sent {
+                hash.take_if(|_| results.next().is_none_or(|one| one.status != "stored"));
             }
         }
         Err(_) => hashes.fill(None),
