@@ -78,6 +78,8 @@ codes! {
         "A lease id is not a decimal number, or a JSON body has it without quotes.";
     BodyIncomplete 400 "BODY_INCOMPLETE" false "Incomplete body"
         "The request body ended before its announced length or its last chunk.";
+    DigestMismatch 400 "DIGEST_MISMATCH" false "Wrong digest"
+        "The request body does not match its `Content-Digest`, `Repr-Digest` or `Content-MD5`.";
     PartialWrite 400 "CONTENT_RANGE_UNSUPPORTED" false "Partial writes not supported"
         "`Content-Range` marks the body as a part of a value; send the whole value.";
     BackupUrlInvalid 400 "BACKUP_URL_INVALID" false "Invalid backup URL"

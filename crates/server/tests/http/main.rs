@@ -15,6 +15,7 @@ mod connections;
 mod console;
 mod data;
 mod default_levels;
+mod digests;
 mod disk;
 mod etcd;
 mod grpc;
