@@ -1,6 +1,6 @@
 //! Prints keys and values in the same way for all key-value commands.
 
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 
 use anyhow::Result;
 use base64::Engine as _;
@@ -12,7 +12,7 @@ use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use serde::Deserialize;
 
-/// Bytes of a value that are printed without `--full`.
+/// Bytes of a value that a terminal shows without `--full`.
 const PREVIEW_LEN: usize = 60;
 
 /// The options that control how values are printed.
@@ -21,12 +21,23 @@ pub(crate) struct ValueDisplay {
     /// Print values in base64 instead of as text.
     #[arg(long)]
     pub(crate) base64: bool,
-    /// Print whole values instead of their first 60 bytes.
+    /// Print whole values at a terminal too, instead of their first 60 bytes.
     #[arg(long)]
     full: bool,
+    /// Whether the values go to a terminal. A program that reads them needs every byte.
+    #[arg(skip = output::stdout_is_terminal())]
+    is_terminal: bool,
 }
 
 impl ValueDisplay {
+    /// Returns the defaults for values that are printed to stderr.
+    pub(super) fn for_stderr() -> Self {
+        Self {
+            is_terminal: io::stderr().is_terminal(),
+            ..Self::default()
+        }
+    }
+
     /// Prints one item of a scan.
     pub(crate) fn item(
         self,
@@ -118,7 +129,7 @@ impl ValueDisplay {
 
     /// Formats a value on one line.
     fn value(self, value: &[u8]) -> String {
-        let cut = match self.full {
+        let cut = match self.full || !self.is_terminal {
             true => value,
             false => &value[..value.len().min(PREVIEW_LEN)],
         };
@@ -200,21 +211,25 @@ mod tests {
             assert_eq!(format!("found\t{scanned}"), got);
             scanned
         };
-        let (base64, full) = (ValueDisplay::default(), ValueDisplay::default());
-        let (base64, full) = (
-            ValueDisplay {
-                base64: true,
-                ..base64
-            },
-            ValueDisplay { full: true, ..full },
-        );
+        let terminal = ValueDisplay {
+            is_terminal: true,
+            ..ValueDisplay::default()
+        };
+        let base64 = ValueDisplay {
+            base64: true,
+            ..terminal
+        };
+        let full = ValueDisplay {
+            full: true,
+            ..terminal
+        };
         assert_eq!(
             lines(ValueDisplay::default(), b"a\xff\x1b"),
             "k\ta\\xff\\u{1b}\n"
         );
         assert_eq!(lines(base64, b"a\xff\x1b"), "k\tYf8b\n");
         let long = [b'x'; PREVIEW_LEN + 1];
-        assert!(lines(ValueDisplay::default(), &long).ends_with("x…\n"));
+        assert!(lines(terminal, &long).ends_with("x…\n"));
         assert!(lines(full, &long).ends_with("xx\n"));
         assert!(lines(base64, &long).ends_with("…\n"));
     }

@@ -229,7 +229,9 @@ impl Get {
         }
         let context = siblings.context.clone().unwrap_or_default();
         for value in split_siblings(siblings) {
-            let content = ValueDisplay::default().content(&value).unwrap_or_default();
+            let content = ValueDisplay::for_stderr()
+                .content(&value)
+                .unwrap_or_default();
             let selector = value.version.filter(|_| value.size.is_some());
             let selector = selector.map(|version| format!(": --sibling {version}"));
             output::info(

@@ -165,9 +165,14 @@ impl Status {
         width: usize,
     ) -> Vec<Line> {
         let warnings = warnings::select(now, before);
-        let mut lines = page::lines(now, figures, &warnings, width);
+        // A program that reads the page needs whole names, so the tables may be wider in a pipe.
+        let widened = |needed: usize| match output::stdout_is_terminal() {
+            true => width,
+            false => width.max(needed),
+        };
+        let mut lines = page::lines(now, figures, &warnings, widened(cluster::row_width(now)));
         if self.all {
-            lines.extend(page::metrics(now, width));
+            lines.extend(page::metrics(now, widened(page::metrics_width(now))));
         }
         lines
     }

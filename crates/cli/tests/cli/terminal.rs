@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use crate::support::{Server, at_terminal};
+use crate::support::{Server, at_terminal, must, run};
 
 const EVIL: &str = "a\x1b]0;title\x07\u{9b}31m";
 
@@ -108,6 +108,48 @@ fn dropping_a_namespace_asks() {
     let (code, screen) = at_terminal(drop(), "y\n");
     assert_eq!(code, 0, "{screen}");
     assert!(!server.run(&["namespace", "list"]).out.contains("pets"));
+}
+
+#[test]
+fn values_are_shortened_only_on_a_terminal() {
+    let (directory, server) = Server::temporary();
+    let value = format!("{}\x1b-end", "x".repeat(100));
+    let whole = value.replace('\x1b', "\\u{1b}");
+    must(&server, "namespace create s --mode strong");
+    must(&server, "namespace create carts --conflicts siblings");
+    must(&server, &format!("-n s put k {value}"));
+    let get = r#"{"op":"get","key":"k"}"#;
+    let txn = format!(r#"{{"then":[{get}]}}"#);
+    std::fs::write(directory.path().join("get"), get).unwrap();
+    std::fs::write(directory.path().join("txn"), txn).unwrap();
+    for words in [
+        "scan",
+        "batch get",
+        "txn txn",
+        "changes --all",
+        "watch k --start-revision 1 --limit 1",
+    ] {
+        let command = || {
+            let mut command = server.command(&["-n", "s"]);
+            command.args(words.split(' ')).current_dir(directory.path());
+            command
+        };
+        run(&mut command()).assert_ok().assert_stdout(&whole);
+        let (_, screen) = at_terminal(command(), "");
+        assert!(
+            screen.contains("x…") && !screen.contains("-end"),
+            "{words}: {screen}"
+        );
+    }
+
+    for sibling in [&*value, "other"] {
+        must(&server, &format!("-n carts put k {sibling}"));
+    }
+    server
+        .run(&["-n", "carts", "get", "k"])
+        .assert_exit(4, &whole);
+    let status = must(&server, "status --all").out;
+    assert!(!status.contains('…'), "{status}");
 }
 
 #[test]

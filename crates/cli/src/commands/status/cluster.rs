@@ -19,6 +19,8 @@ const NODES_SHOWN: usize = 16;
 const LEADERS_SHOWN: usize = 5;
 /// The API's name for the healthy state.
 const HEALTHY: &str = "healthy";
+/// The width of a node's row without its name, state and location: the indent, partitions and vote.
+const ROW_REST: usize = 2 + 19 + 7;
 
 /// Lays out the section. It is empty for a standalone node.
 pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
@@ -53,6 +55,12 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
         lines.push(Line::new().with(Style::Dim, format!("  and {more} more")));
     }
     lines
+}
+
+/// Returns the width at which [`lines`] cuts no row of a node.
+pub(super) fn row_width(now: &Reading) -> usize {
+    let members = Vec::from_iter(&now.members);
+    columns(now, &members).iter().sum::<usize>() + ROW_REST
 }
 
 fn is_healthy(now: &Reading, member: &NodeRow) -> bool {

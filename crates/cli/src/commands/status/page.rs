@@ -63,13 +63,7 @@ pub(super) fn unreachable(url: &str, error: &impl ToString, width: usize) -> Vec
 
 /// Lists all non-zero metrics.
 pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
-    let happened = now
-        .metrics
-        .values
-        .iter()
-        .filter(|(_, value)| **value != 0.0);
-    let lines = happened.map(|(name, value)| {
-        let value = value.to_string();
+    let lines = non_zero_metrics(now).map(|(name, value)| {
         let room = width.saturating_sub(value.len() + 1);
         Line::new()
             .with(Style::Dim, name)
@@ -85,6 +79,18 @@ pub(super) fn metrics(now: &Reading, width: usize) -> Vec<Line> {
     .chain(lines)
     .map(|line| line.fitted(width))
     .collect()
+}
+
+/// Returns the width at which [`metrics`] cuts no name.
+pub(super) fn metrics_width(now: &Reading) -> usize {
+    let widths = non_zero_metrics(now).map(|(name, value)| name.len() + 1 + value.len());
+    widths.max().unwrap_or(0)
+}
+
+fn non_zero_metrics(now: &Reading) -> impl Iterator<Item = (&String, String)> {
+    let values = now.metrics.values.iter();
+    let non_zero = values.filter(|(_, value)| **value != 0.0);
+    non_zero.map(|(name, value)| (name, value.to_string()))
 }
 
 /// Returns the footer of `--watch`.
