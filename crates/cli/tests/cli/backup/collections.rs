@@ -128,7 +128,10 @@ fn long_string_passes_through_export_backup_and_verify() {
     let (target, tree) = (site.node("target-node"), site.path("tree"));
     site.run(&target, "restore URL");
     assert!(export(&site, &target, "copy") == exported);
-    site.run(&target, &format!("-n copy export tree {}", tree.display()));
+    site.run(
+        &target,
+        &format!("-n copy export tree {} --allow-loss ttls", tree.display()),
+    );
     assert!(fs::read_to_string(tree.join("long")).unwrap() == text);
     node.kill();
     site.run(&target, &format!("verify {}", site.path("data").display()));
