@@ -36,7 +36,7 @@ mod watch;
 
 pub use backup::{
     BackupBody, BackupList, BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup,
-    MissedChanges, PointStatus, PruneBody, RecoveryWindow, RestoreBody, ScheduleBody,
+    LostHistory, MissedChanges, PointStatus, PruneBody, RecoveryWindow, RestoreBody, ScheduleBody,
     ScheduleReply, VerifyBackupBody,
 };
 pub use batch::{BatchBody, BatchReply, Item, ItemFailure, ItemReply, Operation};

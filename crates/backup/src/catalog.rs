@@ -4,6 +4,7 @@
 //! Several clusters may share a target without a lock. `prune` explains why that is safe.
 
 mod entry;
+mod order;
 pub(crate) mod points;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,12 +27,11 @@ use crate::manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, PartInd
 use crate::store::{self, Store};
 
 pub use entry::{Entry, Marks, State};
-
-/// How far the start of a base may lie ahead of the clock: an hour, the largest jump that a node trusts by default.
-const BASE_LEAD_MS_MAX: u64 = 3_600_000;
+pub use order::check_not_ahead;
+pub(crate) use order::{is_far_ahead, is_known_to_follow};
 
 /// The number of backups among which the latest one, and the base of a new one, are sought.
-const RECENT: usize = 64;
+pub(crate) const RECENT: usize = 64;
 
 /// Returns all backups, oldest first.
 ///
@@ -82,11 +82,36 @@ pub(crate) async fn read_entries(
     let ids = plan_ids(names);
     let ids = &ids[ids.len().saturating_sub(count)..];
     let reads: Vec<_> = ids.iter().map(|id| read_entry(store, id.clone())).collect();
-    let mut entries = Vec::from_iter(store::run_all(reads).await?.into_iter().flatten());
+    let read = store::run_all(reads).await?;
+    let not_found = |(id, entry): (&BackupId, &Option<Entry>)| match entry {
+        None => Some(layout::plan(id)),
+        Some(entry) => matches!(entry.state, State::Incomplete(_)).then(|| layout::manifest(id)),
+    };
+    let mut absent = Vec::from_iter(ids.iter().zip(&read).filter_map(not_found));
+    absent.retain(|name| names.binary_search(name).is_ok());
+    confirm_removed(store, &absent).await?;
+    let mut entries = Vec::from_iter(read.into_iter().flatten());
     for entry in &mut entries {
         entry.marks = Marks::of(&entry.id, names);
     }
-    Ok(entry::sort(entries))
+    Ok(order::sort(entries))
+}
+
+/// Checks that the objects of the catalog that were listed, but then not found, have left the listing.
+///
+/// INVARIANT backup-10: otherwise a complete backup would count as removed or abandoned.
+async fn confirm_removed(store: &impl Store, absent: &[String]) -> Result<()> {
+    if absent.is_empty() {
+        return Ok(());
+    }
+    let names = store::list(store, layout::CATALOG).await?;
+    match absent.iter().find(|name| names.binary_search(name).is_ok()) {
+        Some(name) => Err(store::contradiction(
+            name,
+            "the store lists this object, but does not find it",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Reads a backup without its marks.
@@ -253,6 +278,7 @@ pub(crate) fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
         return Err(Error::SeveralClusters(latest));
     }
     let latest = entries.pop().ok_or(Error::NoBackups)?;
+    order::check_is_latest(&latest, &entries)?;
     match &latest.state {
         State::Complete(plan, _) if plan.missing_partitions > 0 => Err(Error::Partial(latest.id)),
         _ => Ok(latest),
@@ -337,14 +363,6 @@ pub async fn begin_with(
         write(store, &plan, &name, &plan).await?;
     }
     Ok(plan)
-}
-
-/// Returns whether a backup or a point of this `time` was taken by a clock that was far ahead.
-///
-/// It then lacks the keys that had expired only by that clock. They have not changed since, so nothing
-/// that builds on it would add them.
-pub(crate) const fn is_far_ahead(time: UnixMillis, now: UnixMillis) -> bool {
-    time > now.saturating_add(BASE_LEAD_MS_MAX)
 }
 
 /// Begins a full backup of a stopped cluster, of which `missing_partitions` are lost.
@@ -440,6 +458,7 @@ pub(crate) fn new_manifest(
         largest_values: BTreeMap::new(),
         origin,
         has_blind_layers: false,
+        has_leases: false,
         point: Loaded::default(),
         reading: crate::manifest::tracking::ReadReport::default(),
     }
@@ -531,6 +550,7 @@ fn describe(
 pub(crate) fn add_part(manifest: &mut Manifest, index: &PartIndex) {
     manifest.uploaded_bytes += index.stored_len;
     manifest.has_blind_layers |= index.tracking.needs_format_7();
+    manifest.has_leases |= index.has_leases;
     manifest.reading.merge(index.tracking.report());
     manifest.collections.extend(&index.collections);
     manifest.extended_kinds.extend(&index.extended_kinds);

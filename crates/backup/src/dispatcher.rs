@@ -214,6 +214,10 @@ impl Dispatcher {
                 self.requeue(now, partition);
                 self.on_cut_lost(namespace, cause);
             }
+            Report::Restored { tally, expired } => {
+                let tally = Tally { expired, ..tally };
+                return self.on_report(now, partition, Report::Done { tally });
+            }
             Report::Packed { .. } | Report::Points { .. } => {
                 let cause = "the node sent a response of the wrong type".to_owned();
                 self.retry(now, partition, RETRY_PAUSE, cause);

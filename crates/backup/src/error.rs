@@ -109,6 +109,34 @@ pub enum Error {
     )]
     HalfRestored(BackupId),
 
+    /// The backup or point that was selected without an id is dated far ahead of this node's clock.
+    #[error(
+        "the selected backup, {0}, is dated more than an hour ahead of this node's clock, so it may not \
+         be the latest one and may lack keys with a TTL; check the clock, or name a backup by its id"
+    )]
+    DatedAhead(BackupId),
+
+    /// A wrong clock hides which of two backups is the latest.
+    #[error(
+        "a wrong clock has dated a backup in the target, so either {0} or {1} may be the latest one; \
+         name a backup by its id"
+    )]
+    UncertainOrder(BackupId, BackupId),
+
+    /// A restore without an id would pass over a newer backup or recovery point.
+    #[error(
+        "nothing was restored, because the newer backup {newer} {why}. The newest state that can be \
+         restored is older; to restore it, pass `--id {older}`"
+    )]
+    NewerUnusable {
+        /// The newer backup, or the base of the newer points.
+        newer: BackupId,
+        /// The state of that backup, as the rest of a sentence.
+        why: &'static str,
+        /// The backup or the point that was selected.
+        older: BackupId,
+    },
+
     /// The backup has a value that the restoring cluster would refuse.
     #[error(
         "the backup has a value of {len} bytes, and this node accepts at most {limit}; raise \

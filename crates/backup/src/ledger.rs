@@ -4,6 +4,7 @@
 //! compare-and-set, so a cluster runs one job at a time, a job survives the loss of its leader, and
 //! each period of the schedule starts one backup.
 
+mod history;
 mod job;
 mod losses;
 mod points;
@@ -23,6 +24,7 @@ use crate::id::{BackupId, ClusterTag};
 use crate::manifest::Origin;
 use crate::prune::Retention;
 
+pub use history::History;
 pub use job::{
     Base, Ending, Job, Outcome, Phase, Restore, RestoreTarget, RestoredSettings, StagedRestore,
     Work,
@@ -55,6 +57,12 @@ pub struct Ledger {
     /// For each accepted loss of data, the number of the last job that read all its keys before it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     losses: Vec<u64>,
+    /// The id of the latest of those losses that an offline command has caused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offline_loss: Option<String>,
+    /// The backup that the target of the schedule must have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<History>,
     /// The namespaces that have left the trash during the running job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     undropped: Vec<u32>,
@@ -130,6 +138,9 @@ impl Ledger {
             self.end(job.started_at, Outcome::Cancelled);
         }
         let is_busy = self.running.is_some();
+        if !is_busy {
+            self.shorten_history(&job);
+        }
         let running = self.running.get_or_insert_with(|| {
             self.last_job += 1;
             job.number = self.last_job;
@@ -149,6 +160,9 @@ impl Ledger {
 
     /// Moves the running job to its next phase, or ends it after the last one.
     pub fn advance(&mut self, now: UnixMillis) {
+        if let Some(job) = self.running().filter(|job| job.phase == Phase::Commit) {
+            self.extend_history(&job.clone());
+        }
         let Some(job) = &mut self.running else {
             return;
         };
@@ -171,9 +185,8 @@ impl Ledger {
         }
         if let Work::Prune(retention) = &job.work {
             // A copy of the target has backups with the same ids.
-            let url = job.url.trim_end_matches('/');
             self.last_backup.take_if(|last| {
-                last.url.trim_end_matches('/') == url && retention.remove.contains(&last.id)
+                history::is_same_target(&last.url, &job.url) && retention.remove.contains(&last.id)
             });
         }
         if !job.advance() {
@@ -253,6 +266,7 @@ impl Ledger {
             job: Some(job.number),
             undropped: Vec::new(),
             etcd_revisions: std::collections::BTreeMap::new(),
+            highest_generation: None,
             half_restored: self
                 .half_restored(|name| namespaces.iter().any(|one| one.name() == name)),
         }

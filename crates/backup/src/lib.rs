@@ -58,6 +58,7 @@
 //!   running or unfinished restore needs, or the last one before an operator accepted a loss of data.
 //! - `backup-9`: the record of a recovery point is written after all its objects have been read back, and
 //!   only if every partition was read against the same earlier point, and with every namespace that it lists.
+//! - `backup-10`: no single reply of the store makes a job delete an object, mark damage or omit a backup.
 
 pub mod catalog;
 mod changes;
@@ -75,6 +76,7 @@ mod layout;
 pub mod ledger;
 mod manifest;
 pub mod marks;
+mod newest;
 pub mod points;
 mod progress;
 mod prune;
@@ -106,11 +108,12 @@ pub use id::{BackupId, ClusterTag, InvalidId};
 pub use layout::FOLDERS;
 pub use manifest::tracking::{ReadReport, ScanReason};
 pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
+pub use newest::check_is_newest;
 pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune, verify_survivors};
 pub use replicas::occupancy::Occupancy;
 pub use replicas::{Replicas, RequestError};
-pub use restore::{clear_partition, restore_partition};
+pub use restore::{ExpiredKeys, clear_partition, restore_partition};
 pub use source::Source;
 pub use store::{Fetched, Store, StoreError};
 pub use strong::log::renew_shared_cut;

@@ -16,6 +16,9 @@ pub struct Tally {
     pub bytes: u64,
     /// The bytes written to the target.
     pub uploaded_bytes: u64,
+    /// The number of keys that a restore has left out because they had expired.
+    #[serde(default)]
+    pub expired: u64,
 }
 
 impl AddAssign for Tally {
@@ -23,6 +26,7 @@ impl AddAssign for Tally {
         self.keys = self.keys.saturating_add(other.keys);
         self.bytes = self.bytes.saturating_add(other.bytes);
         self.uploaded_bytes = self.uploaded_bytes.saturating_add(other.uploaded_bytes);
+        self.expired = self.expired.saturating_add(other.expired);
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! Invariant numbers refer to `docs/internals/invariants.md`.
 
+mod expired;
 mod large;
 mod tables;
 mod writer;
@@ -25,7 +26,9 @@ use crate::segment::{Key, Record, Sections};
 use crate::source::read_page;
 use crate::store::Store;
 use crate::strong;
+use crate::strong::leases::LeaseLoader;
 
+pub use expired::ExpiredKeys;
 use large::LargeWriter;
 use tables::{Loaded, TableLoader};
 use writer::Writer;
@@ -33,7 +36,8 @@ use writer::Writer;
 /// The maximum number of keys in a batch.
 const BATCH_ITEMS: usize = 2048;
 
-/// Writes the keys of one partition of a backup to the cluster. Expired values are left out.
+/// Writes the keys of one partition of a backup to the cluster. Expired values are left out, and keys
+/// without another value are counted.
 ///
 /// `into` maps the id of each wanted namespace in the backup to the namespace that receives its
 /// keys. `token` identifies the restore: a repeated call must pass the same one.
@@ -64,17 +68,26 @@ pub async fn restore_partition(
     // Counters that wait for a replica do not hold up the other namespaces.
     let mut deferred = Ok(());
     let mut loader = strong::Loader::default();
+    let mut leases = Box::pin(LeaseLoader::new(store, replicas, &index, into)).await?;
     let mut tables = TableLoader::new(replicas, manifest, partition);
     let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        let now = replicas.node().expiry_time();
+        let (now, mut expired) = (replicas.node().expiry_time(), 0);
         let len_max = request_len(replicas) as u64;
         while batch.len() < items_max
             && bytes < len_max
             && let Some(mut record) = next.take_if(|record| record.key.namespace == namespace)
         {
             next = records.next().await?;
+            if into.contains_key(&namespace) && expired::has_expired(&record, now) {
+                // A failed load is repeated from the first key of its batch, with the tally before that key.
+                if batch.is_empty() {
+                    tally.expired += 1;
+                } else {
+                    expired += 1;
+                }
+            }
             let values = &mut record.values;
             values.retain(|value| value.expires_at.is_none_or(|expiry| expiry > now));
             if !values.is_empty() && !loaded.contains(&record) {
@@ -89,6 +102,7 @@ pub async fn restore_partition(
         let destination = into.get(&namespace);
         if let Some(namespace) = destination.filter(|one| deferred.is_ok() || !counts(one)) {
             let before = tally;
+            tally.expired += expired;
             tally.keys += batch.iter().filter(|one| one.key.row.is_none()).count() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
@@ -101,6 +115,7 @@ pub async fn restore_partition(
                     continue;
                 }
             }
+            let batch = Box::pin(leases.prepare(replicas, namespace, batch, is_last)).await?;
             let large = LargeWriter {
                 store,
                 replicas,
@@ -151,6 +166,7 @@ pub async fn clear_partition(
             values: Vec::new(),
             kind: None,
             drops_rows: false,
+            lease: None,
         });
         let deletes: Vec<Record> = deletes.collect();
         let bytes = deletes.iter().map(Record::bytes).sum();

@@ -116,12 +116,21 @@ pub async fn verify_restorable(
     let name = &manifest.parts[partition.index()];
     let mut records = Merged::new(store, &index.layers, Sections::All, |_| true);
     let mut found = BTreeMap::<u32, Usage>::new();
+    let mut leases = BTreeSet::new();
     let mut unpaced = 0;
     while let Some(record) = records.next().await? {
         if !index.has(record.key.namespace) {
             continue;
         }
-        let limit = value_len_max(record.key.namespace);
+        let namespace = record.key.namespace;
+        if let Some((id, _)) = record.saved_lease() {
+            leases.insert((namespace, id));
+            continue;
+        }
+        if (record.lease).is_some_and(|lease| !leases.contains(&(namespace, lease.id))) {
+            return Err(Error::corrupt(name, "its segments lack the lease of a key"));
+        }
+        let limit = value_len_max(namespace);
         // The limit applies to the elements of a collection, and not to the rows that hold them.
         let is_limited = |value: &&Value| !is_manifest(Some(&value.content_type));
         let values = record.values.iter().filter(|_| !record.is_of_collection());
@@ -162,6 +171,6 @@ fn tally(manifest: &Manifest, found: &BTreeMap<u32, Usage>) -> Tally {
     Tally {
         keys: listed().map(|usage| usage.keys).sum(),
         bytes: listed().map(|usage| usage.bytes).sum(),
-        uploaded_bytes: 0,
+        ..Tally::default()
     }
 }

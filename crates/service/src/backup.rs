@@ -92,6 +92,44 @@ impl LedgerRegister {
             .is_ok_and(|known| known.ledger.jobs().any(replaces))
     }
 
+    /// Makes prunes keep the last backup, before an operator accepts a loss of data.
+    ///
+    /// # Errors
+    /// Those of [`Self::update`], with the outcome that applies to the loss: it has not been accepted.
+    pub async fn record_loss(&self) -> Result<()> {
+        let recorded = self.update_if_used(Ledger::record_loss).await;
+        recorded.map_err(|error| error.with_outcome(Outcome::NotApplied))
+    }
+
+    /// Like [`Self::record_loss`], for a loss that an offline repair or recovery has left on this node.
+    ///
+    /// # Errors
+    /// Those of [`Self::update`], or a failure of this node's store. The call can be repeated.
+    pub async fn record_offline_loss(&self) -> Result<()> {
+        let node = self.backend.node.clone();
+        let (read, deadline) = (move || node.offline_loss(), job_context().deadline);
+        let Some(id) = self.backend.run_blocking(&deadline, read).await? else {
+            return Ok(());
+        };
+        self.update_if_used(|ledger| ledger.record_offline_loss(&id))
+            .await?;
+        let node = self.backend.node.clone();
+        let (clear, deadline) = (move || node.clear_offline_loss(), job_context().deadline);
+        self.backend.run_blocking(&deadline, clear).await
+    }
+
+    /// Changes the ledger, unless the cluster has never run a job. Its members may then be unable to read it.
+    async fn update_if_used(&self, change: impl Fn(&mut Ledger) + Send + Sync) -> Result<()> {
+        if self.read().await?.ledger.jobs().next().is_none() {
+            return Ok(());
+        }
+        let change = |ledger: &mut Ledger| {
+            change(ledger);
+            Ok(())
+        };
+        self.update(change).await
+    }
+
     /// Returns the latest ledger that this node has applied.
     ///
     /// # Errors

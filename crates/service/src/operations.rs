@@ -49,4 +49,5 @@ pub use eventual::implied_namespace;
 pub use keys::{
     ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,
 };
+pub use namespaces::Homes;
 pub use strong::{Etcd, EtcdQueues, GuardedStrong, QueueCall, QueueCursor, QueueError, QueuePlace};

@@ -32,7 +32,7 @@ use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded, loggable};
 use crate::housekeeping;
 use crate::internals::Internals;
-use crate::operations::{Etcd, EtcdCluster, EtcdQueues, GuardedStrong, Keys, QueueCall};
+use crate::operations::{Etcd, EtcdCluster, EtcdQueues, GuardedStrong, Homes, Keys, QueueCall};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::task::spawn_blocking_on;
 use crate::telemetry::history::RequestCounts;
@@ -404,6 +404,15 @@ impl Service {
     #[must_use]
     pub fn namespaces(&self) -> Guarded<'_, Namespaces<'_>> {
         self.gate.guard(Namespaces::new(&self.backend))
+    }
+
+    /// Returns the operations on the homes of strong namespaces.
+    #[must_use]
+    pub fn homes(&self) -> Guarded<'_, Homes<'_>> {
+        self.gate.guard(Homes {
+            namespaces: Namespaces::new(&self.backend),
+            backups: &self.backups,
+        })
     }
 
     /// Returns the operations on the namespaces in the trash.

@@ -38,6 +38,11 @@ const VERIFYING_PROTOCOL: u16 = 9;
 
 /// Runs until the future is dropped.
 pub(super) async fn run(runtime: &BackupRuntime) {
+    // ORDER: a job could replace and prune the last backup from before a repair or a recovery.
+    while let Err(error) = Box::pin(runtime.ledger.record_offline_loss()).await {
+        tracing::debug!(%error, "cannot record an offline loss in the record of backup jobs");
+        sleep(TICK).await;
+    }
     loop {
         let _ = timeout(TICK, runtime.job_started.notified()).await;
         if let Err(error) = lead(runtime).await {
@@ -260,6 +265,7 @@ impl PhaseRunner<'_> {
                         .origin(self.job, &catalog::list(&target).await?, &own, &namespaces);
                 origin.undropped = omitted;
                 origin.etcd_revisions = report::etcd_revisions(backend, &namespaces).await?;
+                origin.highest_generation = report::highest_generation(backend);
                 let manifest = catalog::commit_with_origin(
                     &target,
                     id,
@@ -271,6 +277,7 @@ impl PhaseRunner<'_> {
                 )
                 .await?;
                 job.series = manifest.origin.series;
+                job.restores_to = Some(manifest.finished_at);
                 job.is_estimate = manifest.namespaces.iter().any(|one| one.is_estimate);
                 job.scan_reason = report::scan_reason(&backend.node, &manifest.reading);
                 self.record_missed(manifest.reading.missed_keys, now)

@@ -3,6 +3,7 @@
 //! An operation that starts a job first does every check that is quick: the URL, the credentials of
 //! each node, the backup, and the namespaces. It returns as soon as the job is recorded.
 
+mod history;
 mod restore;
 
 use futures_util::future::try_join;
@@ -45,6 +46,8 @@ struct NewBackup {
     base: Option<Base>,
     /// The operator's choice, as in [`Schedule::allows_plain`].
     allows_plain: Option<bool>,
+    /// Whether an operator is setting the schedule, and so accepts a loss of the target's history.
+    accepts_loss: bool,
 }
 
 impl NewBackup {
@@ -53,6 +56,7 @@ impl NewBackup {
             full: false,
             base,
             allows_plain: schedule.allows_plain,
+            accepts_loss: false,
         }
     }
 }
@@ -74,8 +78,8 @@ impl<'a> Backups<'a> {
     /// Fails if the URL is invalid or the target cannot be read.
     pub async fn list(self, _context: &RequestContext<'_>, url: &str) -> Result<BackupList> {
         let url = TargetUrl::parse(url)?;
-        let (target, live) = (self.open(&url)?, self.live_point(&url).await);
-        let windows = points::windows(&target, live.as_ref());
+        let target = self.open(&url)?;
+        let windows = points::windows(&target);
         let (entries, windows) = promptly(try_join(catalog::list(&target), windows)).await?;
         let own = ClusterTag::of(self.runtime.backend.node.identity().ring);
         // A node that has no topology yet can still list a target.
@@ -154,6 +158,7 @@ impl<'a> Backups<'a> {
             full: body.full,
             base: None,
             allows_plain: Some(body.allow_plain),
+            accepts_loss: false,
         };
         self.begin_backup(&url, wanted, start).await
     }
@@ -289,13 +294,14 @@ impl<'a> Backups<'a> {
                 job.base = base;
                 start_in(ledger, job.with_key(plan.key.clone()))?;
             }
-            ledger.schedule = Some(schedule);
+            ledger.set_schedule(schedule);
             Ok((!is_idle).then(|| plan.id.clone()))
         };
         let wanted = NewBackup {
             full: false,
             base,
             allows_plain: Some(body.allow_plain),
+            accepts_loss: true,
         };
         if let Some(unused) = self.begin_backup(&url, wanted, set).await? {
             self.withdraw(&url, &unused).await;
@@ -415,9 +421,12 @@ impl<'a> Backups<'a> {
             ),
             _ => {}
         }
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        if !wanted.accepts_loss {
+            Box::pin(self.check_history(&ledger, url, self.open(url).as_ref())).await?;
+        }
         let target = Target::create(url, &[node.data_dir()])?.with_keys(keys);
         let (id, ring, now) = (new_backup_id(self.now()), node.identity().ring, self.now());
-        let ledger = self.runtime.ledger.read().await?.ledger;
         // A point from before the latest backup is an older state to build on.
         let last = ledger
             .last_backup()
@@ -436,6 +445,10 @@ impl<'a> Backups<'a> {
         };
         let plan = promptly(catalog::begin_with(&target, id, ring, now, how)).await?;
         let started = async {
+            // The directory may have been unmounted since the first check.
+            if !wanted.accepts_loss && url.directory().is_some() {
+                Box::pin(self.check_history(&ledger, url, Ok(&target))).await?;
+            }
             Members(self.runtime).probe(url, Some(&plan.id)).await?;
             self.runtime
                 .ledger
@@ -458,6 +471,9 @@ impl<'a> Backups<'a> {
         let id = id.map(parse_id).transpose()?;
         self.check_idle().await?;
         let (plan, manifest) = promptly(catalog::find(&self.open(url)?, id.as_ref())).await?;
+        if id.is_none() {
+            catalog::check_not_ahead(&plan, self.now())?;
+        }
         // An earlier release can read neither the point nor a ledger with its id.
         if plan.id.point_time().is_some() {
             self.runtime.backend.node.enable_recovery_points()?;

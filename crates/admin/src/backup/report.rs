@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringwood_api::json::{
-    BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, MissedChanges, PointStatus,
-    RecoveryWindow, ScheduleReply,
+    BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, LostHistory, MissedChanges,
+    PointStatus, RecoveryWindow, ScheduleReply,
 };
 use ringwood_backup::catalog::{Entry, Marks, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Restore, Work};
@@ -98,6 +98,7 @@ pub(super) fn window(window: Window) -> RecoveryWindow {
 pub(super) fn status(ledger: &Ledger, points: Option<PointState>, now: UnixMillis) -> BackupStatus {
     let stored = ledger.chain().map(|chain| chain.cut);
     let newest_at = points.as_ref().and_then(|state| state.cut).max(stored);
+    let recorded = ledger.chain().and_then(|chain| chain.newest.point_time());
     BackupStatus {
         jobs: ledger.jobs().map(job).collect(),
         schedule: ledger.schedule.as_ref().map(|schedule| ScheduleReply {
@@ -119,6 +120,7 @@ pub(super) fn status(ledger: &Ledger, points: Option<PointState>, now: UnixMilli
         overdue: ledger.is_overdue(now) || ledger.is_point_overdue(newest_at, now),
         points: points.map(|state| PointStatus {
             newest_at,
+            restores_to: (state.confirmed.and_then(|live| live.point.point_time())).max(recorded),
             age_seconds: newest_at.map(|cut| now.saturating_sub(cut) / 1000),
             written: state.written,
             problem: state.problem,
@@ -129,7 +131,18 @@ pub(super) fn status(ledger: &Ledger, points: Option<PointState>, now: UnixMilli
             at: missed.at,
             keys: missed.keys,
         }),
+        lost_history: lost_history(ledger),
     }
+}
+
+fn lost_history(ledger: &Ledger) -> Option<LostHistory> {
+    let url = &ledger.schedule.as_ref()?.url;
+    let history = ledger.history_in(url)?;
+    Some(LostHistory {
+        url: url.clone(),
+        backup: history.latest?.to_string(),
+        at: history.lost_at?,
+    })
 }
 
 /// Describes why a backup or a point has read more than the changes. It names a few namespaces for each reason.
@@ -202,6 +215,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         partitions_done: progress.partitions_done(),
         keys: progress.tally.keys,
         estimated: job.is_estimate,
+        expired_keys: progress.tally.expired,
         bytes: progress.tally.bytes + progress.bytes_in_flight,
         uploaded_bytes: progress.tally.uploaded_bytes,
         bytes_per_second: progress.bytes_per_second,
@@ -227,6 +241,12 @@ pub(super) async fn etcd_revisions(
         .await?;
     let seen = all.map(|all| all.seen_in(namespaces.iter().map(|one| &**one)));
     Ok(seen.unwrap_or_default())
+}
+
+/// Returns the [generation](ringwood_backup::Origin::highest_generation) that a backup records.
+pub(super) fn highest_generation(backend: &Backend) -> Option<u16> {
+    let highest = backend.node.groups()?.groups.highest_generation();
+    Some(highest.get()).filter(|&highest| highest > 0)
 }
 
 /// Returns the cluster settings as a manifest stores them. A standalone node has none.
@@ -295,6 +315,12 @@ pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {
         "gauge",
         "1 if the backup schedule has gone for two periods without a complete backup, or for three periods and at least a minute without a recovery point.",
         u8::from(status.overdue),
+    );
+    page.single(
+        "ringwood_backup_history_lost",
+        "gauge",
+        "1 from the loss of the backups in the schedule's target until they return, or until the schedule is set again.",
+        u8::from(status.lost_history.is_some()),
     );
     let latest = status.jobs.first();
     page.single(

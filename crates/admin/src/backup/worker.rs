@@ -306,6 +306,12 @@ impl Worker {
                     cause: error.to_string(),
                 })
             }
+            Ok(tally @ Tally { expired: 1.., .. })
+                if self.backend.node.supports(Feature::ExpiredKeyCounts) =>
+            {
+                let expired = tally.expired;
+                Ok(Report::Restored { tally, expired })
+            }
             result => Ok(Report::Done { tally: result? }),
         }
     }

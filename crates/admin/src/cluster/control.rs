@@ -15,7 +15,6 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
     ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply, UpgradeReply,
 };
-use ringwood_backup::ledger::Ledger;
 use ringwood_control::topology::{self, Command, CommandId, Doubt, Refused, Request, Topology};
 use ringwood_protocol::swim::State;
 use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, is_departing};
@@ -262,7 +261,7 @@ impl<'a> ClusterControl<'a> {
         }
         // ORDER: a scheduled backup can finish and prune as soon as the loss is committed.
         if dry_run(&snapshot, &commands)?.epoch() != snapshot.topology.epoch() {
-            Box::pin(self.keep_last_backup()).await?;
+            Box::pin(self.ledger.record_loss()).await?;
         }
         let reply = self.execute(context, &snapshot, commands).await?;
         if !has_freezes {
@@ -275,19 +274,6 @@ impl<'a> ClusterControl<'a> {
             );
             ServiceError::new(cause.code(), detail).with_outcome(Outcome::Unknown)
         })
-    }
-
-    async fn keep_last_backup(self) -> Result<()> {
-        // A cluster that has never run a job may have members that cannot read the ledger.
-        if self.ledger.read().await?.ledger.jobs().next().is_none() {
-            return Ok(());
-        }
-        let record = |ledger: &mut Ledger| {
-            ledger.record_loss();
-            Ok(())
-        };
-        let recorded = self.ledger.update(record).await;
-        recorded.map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 
     /// Waits until all copies of the frozen shards have stopped, and continues each shard from its best copy.
@@ -335,7 +321,7 @@ impl<'a> ClusterControl<'a> {
     }
 
     /// Removes a region with all its nodes and replicas. The unshipped writes of nodes that are
-    /// down are lost.
+    /// down are lost, so prunes then keep the last backup from before the removal.
     ///
     /// # Errors
     /// `REGION_NOT_FOUND`, `LAST_COPY`, or `CLUSTER_REFUSED` if it is this node's region, the last
@@ -362,6 +348,9 @@ impl<'a> ClusterControl<'a> {
         dry_run(&snapshot, &commands)?;
         let delivery = unshipped::await_delivery(self.backend, context, &snapshot, name);
         Box::pin(delivery).await?;
+        if unshipped::may_be_lost(&snapshot, name) {
+            Box::pin(self.ledger.record_loss()).await?;
+        }
         self.execute(context, &snapshot, commands).await
     }
 

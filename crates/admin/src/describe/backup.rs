@@ -99,11 +99,22 @@ fn result(job: &JobReply) -> String {
         "verify" => Some(format!("backup {id} is intact and holds {data}")),
         "restore" => {
             let namespaces = job.namespaces.join(", ");
-            Some(format!("restored {data} of backup {id} into {namespaces}"))
+            let expired =
+                expired_keys(job).map(|keys| format!("; left out {keys} that had expired"));
+            let expired = expired.unwrap_or_default();
+            Some(format!(
+                "restored {data} of backup {id} into {namespaces}{expired}"
+            ))
         }
         _ => None,
     };
     Vec::from_iter(work.into_iter().chain(pruned)).join("; ")
+}
+
+/// Counts the expired keys that a restore leaves out, if there are any.
+pub fn expired_keys(job: &JobReply) -> Option<String> {
+    let about = if job.estimated { "about " } else { "" };
+    (job.expired_keys > 0).then(|| format!("{about}{}", count(job.expired_keys, "key")))
 }
 
 /// Describes what a failed or cancelled job leaves behind, and the next action.
@@ -191,13 +202,19 @@ pub fn last_backup(last: &LastBackup) -> String {
     format!("{}, {age} old, in {}", last.id, last.url)
 }
 
-/// Describes the newest recovery point with its age.
+/// Describes the newest recovery point with the time that selects it, and the age of its cut.
 pub fn newest_point(points: &PointStatus) -> String {
     let Some((cut, age)) = points.newest_at.zip(points.age_seconds) else {
         return "none yet".to_owned();
     };
     let age = human::duration(Duration::from_secs(age));
-    format!("{}, {age} old", human::exact_time(cut))
+    match points.restores_to {
+        Some(time) if time < cut => {
+            format!("{}, still current {age} ago", human::exact_time(time))
+        }
+        Some(time) => format!("{}, {age} old", human::exact_time(time)),
+        None => format!("{age} old"),
+    }
 }
 
 /// Returns a number with its noun, such as `1 key` or `1,000 keys`.

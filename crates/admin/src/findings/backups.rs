@@ -1,8 +1,10 @@
-//! Detects backups and recovery points that are overdue or have missed changes, unfinished restores, and
-//! jobs that have failed or are retrying.
+//! Detects backups and recovery points that are lost, are overdue or have missed changes, unfinished
+//! restores, and jobs that have failed or are retrying.
 
 use ringwood_api::human;
-use ringwood_api::json::{BackupStatus, Finding, JobReply, MissedChanges, PointStatus};
+use ringwood_api::json::{
+    BackupStatus, Finding, JobReply, LostHistory, MissedChanges, PointStatus,
+};
 
 use crate::describe::backup as describe;
 
@@ -14,11 +16,30 @@ pub(super) fn detect(status: &BackupStatus) -> impl Iterator<Item = Finding> {
         .iter()
         .filter(|job| job.unfinished)
         .map(unfinished);
-    let findings = overdue(status).into_iter().chain(failures).chain(restores);
-    findings
+    let lost = status.lost_history.as_ref().map(history_lost);
+    lost.into_iter()
+        .chain(overdue(status))
+        .chain(failures)
+        .chain(restores)
         .chain(status.jobs.first().and_then(retrying))
         .chain(status.points.as_ref().and_then(upkeep_failed))
         .chain(status.missed_changes.as_ref().map(missed_changes))
+}
+
+fn history_lost(lost: &LostHistory) -> Finding {
+    Finding {
+        message: format!(
+            "The target {} has lost backup {} and any recovery points that build on it. This was \
+             found at {}.",
+            lost.url,
+            lost.backup,
+            human::timestamp(lost.at)
+        ),
+        action: "Mount the target again, or bring back its objects. To accept the loss, set the \
+            schedule again with `ringwood backup schedule`."
+            .to_owned(),
+        ..Finding::of_kind("backup_history_lost")
+    }
 }
 
 fn overdue(status: &BackupStatus) -> Option<Finding> {

@@ -110,7 +110,7 @@ pub struct RestoreBody {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// The number of generations that a strong namespace skips, so that its revisions exceed those
-    /// issued after the backup. The default is 16.
+    /// issued after the backup. The default is 33, or 16 in the cluster that took the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation_margin: Option<u16>,
     /// The bytes of keys and values that each node may write per second.
@@ -118,7 +118,7 @@ pub struct RestoreBody {
     pub rate: Option<u64>,
 }
 
-/// A schedule of regular backups. It replaces the previous one.
+/// A schedule of regular backups. It replaces the previous one, and accepts a `lost_history`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleBody {
@@ -163,7 +163,7 @@ pub struct RecoveryWindow {
     pub cluster: String,
     /// The earliest time to which the window can restore.
     pub from: u64,
-    /// The time of its newest point.
+    /// The time of its newest point in the target.
     pub to: u64,
     /// The backups on which its points build. The points stay as long as their backup.
     pub backups: Vec<String>,
@@ -232,6 +232,21 @@ pub struct BackupStatus {
     /// Set for a week after a comparison with the cluster has found that the backups had missed changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_changes: Option<MissedChanges>,
+    /// Set from the loss of the backups in the schedule's target until they return, or until the schedule
+    /// is set again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_history: Option<LostHistory>,
+}
+
+/// The loss of the backups in the schedule's target.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LostHistory {
+    /// The target.
+    pub url: String,
+    /// The latest backup that the target had.
+    pub backup: String,
+    /// When that backup was found missing.
+    pub at: u64,
 }
 
 /// The state of a schedule's recovery points.
@@ -239,7 +254,11 @@ pub struct BackupStatus {
 pub struct PointStatus {
     /// The cut of the newest point. It is `null` until the schedule's first backup is complete.
     pub newest_at: Option<u64>,
-    /// The seconds since that cut.
+    /// The time of the newest point in the target, which selects it as the `to` of a restore. It precedes
+    /// `newest_at` if nothing has changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores_to: Option<u64>,
+    /// The seconds since `newest_at`.
     pub age_seconds: Option<u64>,
     /// The number of points that the current leader has written. A period without changes rarely writes one.
     pub written: u64,
@@ -330,7 +349,8 @@ pub struct JobReply {
     /// The cut of the state that a restore writes. That state has every earlier acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores_from: Option<u64>,
-    /// The time of the state that a restore writes. That state holds no later write.
+    /// The time of the state that a restore writes, or that a backup has stored. That state holds no later
+    /// write, and this time selects it as the `to` of a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores_to: Option<u64>,
     /// The reason why a backup read all keys of a partition, and not only its changes.
@@ -368,9 +388,13 @@ pub struct JobReply {
     pub partitions_done: u32,
     /// The number of keys in the finished partitions.
     pub keys: u64,
-    /// Whether `keys` and `bytes` are estimates, because a backup has read only the changes.
+    /// Whether `keys` and `bytes` are estimates, because a backup has read only the changes. In the dry run
+    /// of a restore, it applies to `expired_keys`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub estimated: bool,
+    /// The number of keys that a restore leaves out because their expiry time has passed.
+    #[serde(default)]
+    pub expired_keys: u64,
     /// The size of the processed keys and values before compression, in bytes.
     pub bytes: u64,
     /// The bytes written to the target.

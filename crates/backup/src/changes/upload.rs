@@ -139,6 +139,7 @@ impl<S: Store> Upload<'_, S> {
             keys: total.keys,
             bytes: total.bytes,
             uploaded_bytes: uploaded + content.len() as u64,
+            ..Tally::default()
         };
         // INVARIANT backup-2, backup-6: a part index exists only if all its objects do.
         objects.push((layout::content_name(&stem, &content), content));

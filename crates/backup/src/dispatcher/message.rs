@@ -15,6 +15,7 @@
 //!           3 Failed: cause text | is transient
 //!           4 CutLost: namespace id | cause text
 //!           5 Packed: contribution bytes | 6 Points: the state as JSON
+//!           7 Restored: the fields of Done | expired keys varint
 //! ```
 
 use ringwood_types::PartitionId;
@@ -99,6 +100,14 @@ pub enum Report {
         /// The amount of work.
         tally: Tally,
     },
+    /// Like [`Done`](Self::Done), for a task that has left out expired keys. The encoding of a tally lacks
+    /// their number. It is sent only in a cluster that supports this count.
+    Restored {
+        /// The amount of work.
+        tally: Tally,
+        /// See [`Tally::expired`].
+        expired: u64,
+    },
     /// The task or the probe has failed.
     Failed {
         /// The cause, in words.
@@ -140,7 +149,7 @@ encoded_fields!(Tally {
     keys,
     bytes,
     uploaded_bytes
-});
+} without { expired: 0 });
 encoded_variants!(Request {
     1 => Probe { url, backup },
     2 => Work { task },
@@ -158,6 +167,7 @@ encoded_variants!(Report {
     4 => CutLost { namespace, cause },
     5 => Packed { contribution },
     6 => Points { state },
+    7 => Restored { tally, expired },
 });
 encoded_variants!(Phase {
     1 => Upload {},

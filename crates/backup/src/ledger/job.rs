@@ -48,7 +48,7 @@ pub struct Job {
     /// The cut of the backup or the point that a restore writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores_from: Option<UnixMillis>,
-    /// The upper bound on the times of its writes.
+    /// The upper bound on the times of its writes, or of those in the backup that the job has committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores_to: Option<UnixMillis>,
     /// When the job began.

@@ -16,6 +16,14 @@ impl Ledger {
         self.losses.dedup();
     }
 
+    /// Records the loss of an offline repair or recovery. Several nodes may report it with the same `id`.
+    pub fn record_offline_loss(&mut self, id: &str) {
+        if self.offline_loss.as_deref() != Some(id) {
+            self.offline_loss = Some(id.to_owned());
+            self.record_loss();
+        }
+    }
+
     /// Returns whether a loss has been recorded.
     #[must_use]
     pub fn has_losses(&self) -> bool {

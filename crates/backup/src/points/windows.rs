@@ -113,13 +113,14 @@ async fn read_chains<'a>(store: &impl Store, entries: &'a [Entry]) -> Result<Vec
 }
 
 /// Returns the windows of all clusters, ordered by cluster and time. A gap lies between two windows of
-/// one cluster. Points whose key the store lacks are left out.
+/// one cluster. Points whose key the store lacks are left out. A window ends with a stored point, so any
+/// cluster can restore all its times.
 ///
 /// # Errors
 /// Fails if the store fails.
-pub async fn windows(store: &impl Store, live: Option<&Confirmed>) -> Result<Vec<Window>> {
+pub async fn windows(store: &impl Store) -> Result<Vec<Window>> {
     let entries = catalog::list(store).await?;
-    Ok(join(&read_chains(store, &entries).await?, live))
+    Ok(join(&read_chains(store, &entries).await?, None))
 }
 
 fn join(chains: &[Listed<'_>], live: Option<&Confirmed>) -> Vec<Window> {
@@ -154,7 +155,8 @@ fn join(chains: &[Listed<'_>], live: Option<&Confirmed>) -> Vec<Window> {
 }
 
 /// Returns the latest point that holds no write from after `time`. In a target without points, it
-/// returns the latest such backup.
+/// returns the latest such backup. The exact time at which a backup ended selects that backup in any
+/// target, unless a point has later writes. `live` extends the newest window beyond its last record.
 ///
 /// # Errors
 /// [`Error::OutsideWindows`] if no window contains the time. [`Error::SeveralClusters`] if the target
@@ -186,6 +188,13 @@ pub async fn find_at(
             }
         }
     }
+    if let Some(plan) = backup_ending_at(&entries, time, own)
+        && found.iter().all(|(other, id)| {
+            other.cluster != plan.cluster || id.point_time() < Some(plan.started_at)
+        })
+    {
+        return catalog::authenticated(store, plan, &plan.id).map(|()| plan.id.clone());
+    }
     let series = BTreeSet::from_iter(all.iter().map(|one| (&one.cluster, &one.series)));
     let has_own = found.iter().any(|(plan, _)| plan.cluster == *own);
     found.retain(|(plan, _)| !has_own || plan.cluster == *own);
@@ -200,6 +209,8 @@ pub async fn find_at(
             ));
         }
     }
+    let stored = join(&chains, None).into_iter();
+    let stored = Vec::from_iter(stored.map(|one| (one.from, one.until)));
     let (has_windows, is_empty) = (!all.is_empty(), entries.is_empty());
     let limit = BackupId::new(time, 0);
     entries.retain(|entry| match &entry.state {
@@ -216,9 +227,28 @@ pub async fn find_at(
         Err(error) if is_empty || (!has_windows && error != Error::NoBackups) => Err(error),
         _ => Err(Error::OutsideWindows {
             time,
-            windows: all.iter().map(|one| (one.from, one.until)).collect(),
+            windows: stored,
         }),
     }
+}
+
+/// Returns the whole backup that ended exactly at `time`, if it is one of `own` or all are of one cluster.
+fn backup_ending_at<'a>(
+    entries: &'a [Entry],
+    time: UnixMillis,
+    own: &ClusterTag,
+) -> Option<&'a Plan> {
+    let plans = || entries.iter().filter_map(Entry::plan);
+    entries.iter().rev().find_map(|entry| match &entry.state {
+        State::Complete(plan, manifest)
+            if manifest.finished_at == time
+                && plan.missing_partitions == 0
+                && (plan.cluster == *own || plans().all(|one| one.cluster == plan.cluster)) =>
+        {
+            Some(plan)
+        }
+        _ => None,
+    })
 }
 
 /// Removes the chains of the cluster `own` that no time of the last `keep_for` milliseconds needs, and
@@ -258,7 +288,9 @@ pub async fn prune(
         };
         // INVARIANT backup-7
         let replaces = |one: &&Listed<'_>| {
-            can_replace(one.entry, chain.entry) && !one.intact_spans(None).is_empty()
+            can_replace(one.entry, chain.entry)
+                && !one.intact_spans(None).is_empty()
+                && !catalog::is_far_ahead(one.plan.started_at, now)
         };
         if end < now.saturating_sub(keep_for) && later.iter().any(replaces) {
             retention.expired.push(chain.plan.id.clone());

@@ -4,11 +4,14 @@
 //! nodes and `cluster` five. This file has their helpers.
 
 mod bad_targets;
+mod clock;
 mod cluster;
 mod collections;
 mod guard;
 mod jobs;
 mod large;
+mod leases;
+mod losses;
 mod lost_majority;
 mod lost_records;
 mod merges;
@@ -16,8 +19,10 @@ mod mistakes;
 mod overwrite;
 mod points;
 mod protection;
+mod replies;
 mod restore;
 mod retention;
+mod selection;
 mod shards;
 mod tenants;
 mod trash;

@@ -200,12 +200,16 @@ features! {
     185 => RecoveryPoints, protocol 17, "a recovery point";
     /// A backup schedule records that it may write plain backups, and a node reports whether it is encrypted.
     220 => PlainBackupChoice, protocol 18, "refusing plain backups of encrypted nodes";
+    /// A worker reports the expired keys that its restore has left out.
+    255 => ExpiredKeyCounts, protocol 18, "counting the expired keys of a restore";
     /// The topology records the generations that each name has used, and a shard can renew its generation.
     240 => GenerationFloors, protocol 18, "a renewal of the generation of a shard";
     /// A limit on the trash refuses a drop or a new shard, instead of deleting an entry.
     241 => KeptTrash, protocol 18, "a trash that deletes no entry at its limits";
     /// A leaving data node that stops responding stays a member until an operator removes it.
     230 => SilentLeaversStay, protocol 18, "keeping a silent node that leaves";
+    /// A shard shows its leases to a backup, and grants them again in a restore.
+    200 => LeaseBackups, protocol 18, "a backup with leases";
 }
 
 impl Feature {

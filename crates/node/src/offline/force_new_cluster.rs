@@ -30,8 +30,10 @@ use crate::identity::watermark::Watermarks;
 use crate::identity::{DIRECTORY_KEY, Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
+use crate::node::registers::mark_offline_loss;
 use crate::offline::reset_clock::expiry_filters;
 use crate::offline::splits;
+use crate::storage::catalog::Catalog;
 
 const LOST_ENTRIES: &[u8] = b"lost entries";
 
@@ -91,7 +93,7 @@ impl OfflineMember {
             watermarks,
             topology,
             cluster: new_cluster_id(&*engine.random),
-            generation_margin: Generation::DEFAULT_MARGIN,
+            generation_margin: Generation::LOST_CLUSTER_MARGIN,
         })
     }
 
@@ -193,6 +195,8 @@ impl OfflineMember {
     /// Durably replaces the metadata log with that of a new cluster, and closes the store.
     pub(super) fn replace_cluster(self, voter: NodeId, first: &Topology) -> Result<(), OpenError> {
         let Self { db, system, .. } = self;
+        // ORDER: the new cluster must not prune the last backup with the data that it has lost.
+        mark_offline_loss(&db, &system, first.cluster())?;
         Metadata::bootstrap(&db, system.clone(), voter, first)?;
         let mut batch = Batch::new();
         BootstrapState::delete(&system, &mut batch)?;
@@ -241,7 +245,8 @@ impl OfflineMember {
 }
 
 /// Durably records that the store of a node without peers has lost entries. Its shards then skip
-/// revisions, as they do in a copied directory, so that they do not issue the lost ones again.
+/// revisions, as they do in a copied directory, so that they do not issue the lost ones again. Its prunes
+/// keep the last backup from before the loss.
 ///
 /// # Errors
 /// Fails if the store cannot be opened or written.
@@ -251,6 +256,11 @@ pub fn mark_lost_revisions(engine: &Options) -> Result<(), OpenError> {
         expiry_filters: expiry_filters(),
         ..engine.clone()
     })?;
+    if let Ok(system) = db.keyspace(SYSTEM)
+        && Catalog::exists(&system)?
+    {
+        mark_offline_loss(&db, &system, new_cluster_id(&*engine.random))?;
+    }
     if let (Ok(system), Ok(_)) = (db.keyspace(SYSTEM), db.keyspace(LOG_KEYSPACE)) {
         // No directory has an empty id.
         let mut batch = Batch::new().allow_on_full_disk();

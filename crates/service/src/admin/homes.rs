@@ -15,6 +15,7 @@ use crate::guard::Guard;
 
 impl Namespaces<'_> {
     /// Changes the home of a strong namespace. The shards move their votes after this has returned.
+    /// If the change may lose writes, `before_loss` must succeed first.
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `OTHER_KIND`, `REGION_NOT_FOUND`, `NAMESPACE_INVALID`, `NO_LEADER` if a
@@ -25,6 +26,7 @@ impl Namespaces<'_> {
         context: &RequestContext<'_>,
         name: &str,
         body: &HomeBody,
+        before_loss: impl Future<Output = Result<()>>,
     ) -> Result<HomeReply> {
         let namespace = self.resolve(Some(name))?;
         let change = HomeChange {
@@ -40,6 +42,9 @@ impl Namespaces<'_> {
             Command::SetHome { survivors, .. } => survivors.iter().map(|one| one.shard).collect(),
             _ => Vec::new(),
         };
+        if !forced_shards.is_empty() {
+            before_loss.await?;
+        }
         let context = RequestContext {
             deadline: context.deadline.restarted(),
             ..*context

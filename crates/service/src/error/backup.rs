@@ -18,6 +18,9 @@ impl From<Error> for ServiceError {
             Error::SeveralClusters(_)
             | Error::Partial(_)
             | Error::HalfRestored(_)
+            | Error::NewerUnusable { .. }
+            | Error::DatedAhead(_)
+            | Error::UncertainOrder(..)
             | Error::HasPoints(_) => Code::ParameterInvalid,
             Error::MissingKey { .. } | Error::PlainUpload | Error::PlainLatest(_) => {
                 Code::BackupKeyMismatch

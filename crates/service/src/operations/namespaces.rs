@@ -11,6 +11,7 @@ use ringwood_node::{DEFAULT_NAMESPACE, FieldAccess, Namespace, Policy, PolicyCha
 
 use crate::admin::Namespaces;
 use crate::auth::{Operation, Target};
+use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::gate::Guarded;
@@ -27,6 +28,40 @@ guarded!(Namespaces {
 guarded!(DroppedNamespaces {
     NamespacePurge: fn purge(name: &str, id: Option<u32>) -> PurgeReply, Target::namespace(name);
 });
+
+/// The operations on the homes of strong namespaces.
+#[derive(Clone, Copy)]
+pub struct Homes<'a> {
+    pub(crate) namespaces: Namespaces<'a>,
+    pub(crate) backups: &'a LedgerRegister,
+}
+
+impl Guarded<'_, Homes<'_>> {
+    /// Runs [`Namespaces::set_home`]. A request that accepts a loss has its own name in the audit log,
+    /// and prunes keep the last backup from before that loss.
+    ///
+    /// # Errors
+    /// Those of the gate and of that method.
+    pub async fn set_home(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &HomeBody,
+    ) -> Result<HomeReply> {
+        let operation = match body.accept_loss {
+            true => Operation::NamespaceFailover,
+            false => Operation::NamespaceHome,
+        };
+        let target = Target {
+            subject: Some(&body.region),
+            ..Target::namespace(name)
+        };
+        let (homes, pass) = self.enter(context, operation, target)?;
+        let before_loss = Box::pin(homes.backups.record_loss());
+        let change = homes.namespaces.set_home(context, name, body, before_loss);
+        pass.finish(change.await)
+    }
+}
 
 impl Guarded<'_, DroppedNamespaces<'_>> {
     /// Runs [`DroppedNamespaces::undrop`]. The audit log marks `replace` and `keep_tokens`.
@@ -115,25 +150,6 @@ impl Guarded<'_, Namespaces<'_>> {
         };
         let (namespaces, pass) = self.enter(context, Operation::NamespaceDrop, target)?;
         pass.finish(namespaces.remove(context, name, purge).await)
-    }
-
-    /// Runs [`Namespaces::set_home`]. A request that accepts a loss has its own name in the audit log.
-    pub async fn set_home(
-        self,
-        context: &RequestContext<'_>,
-        name: &str,
-        body: &HomeBody,
-    ) -> Result<HomeReply> {
-        let operation = match body.accept_loss {
-            true => Operation::NamespaceFailover,
-            false => Operation::NamespaceHome,
-        };
-        let target = Target {
-            subject: Some(&body.region),
-            ..Target::namespace(name)
-        };
-        let (namespaces, pass) = self.enter(context, operation, target)?;
-        pass.finish(namespaces.set_home(context, name, body).await)
     }
 
     /// Runs [`Namespaces::update`]. A caller with a scope cannot change the limits of its namespace.

@@ -3,14 +3,18 @@
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{JobReply, RestoreBody};
 use ringwood_backup::ledger::{Job, Ledger, Restore, Work};
-use ringwood_backup::{BackupId, ClusterTag, Error, PointState, points};
+use ringwood_backup::{
+    BackupId, ClusterTag, Error, ExpiredKeys, Manifest, PointState, check_is_newest, points,
+};
+use ringwood_env::UnixMillis;
 use ringwood_service::data::PastTime;
 use ringwood_service::{RequestContext, Result, ServiceError};
+use tokio::time::timeout;
 
 use super::{Backups, invalid, rate};
 use crate::backup::members::Members;
 use crate::backup::namespaces::RestoredNamespaces;
-use crate::backup::target::{TargetUrl, promptly};
+use crate::backup::target::{PROMPT_TIMEOUT, TargetUrl, promptly};
 use crate::backup::{report, space};
 
 /// The limit on unfinished restores, each of which stays in the ledger.
@@ -45,10 +49,16 @@ impl Backups<'_> {
         if body.abandon {
             return self.abandon(&url, body).await;
         }
-        let (id, is_named) = self.choose(&url, body).await?;
+        let (id, until) = self.choose(&url, body).await?;
         let (plan, manifest) = self.find(&url, id.as_deref()).await?;
-        if !is_named && !manifest.origin.half_restored.is_empty() {
-            return Err(Error::HalfRestored(plan.id).into());
+        if let Some(until) = until {
+            if !manifest.origin.half_restored.is_empty() {
+                return Err(Error::HalfRestored(plan.id).into());
+            }
+            // A window proves that its point is the right one for a time.
+            if body.to.is_none() || plan.id.point_time().is_none() {
+                promptly(Box::pin(check_is_newest(&self.open(&url)?, &plan, until))).await?;
+            }
         }
         let ledger = self.runtime.ledger.read().await?.ledger;
         let namespaces = RestoredNamespaces::new(&self.runtime.backend, &plan, &manifest);
@@ -69,10 +79,7 @@ impl Backups<'_> {
         job.restores_from = Some(plan.started_at);
         job.restores_to = Some(manifest.finished_at);
         if body.dry_run {
-            return Ok(JobReply {
-                state: "planned".to_owned(),
-                ..report::job(&job)
-            });
+            return Box::pin(self.preview_restore(&url, &job, &manifest)).await;
         }
         let node = &self.runtime.backend.node;
         match staging {
@@ -83,9 +90,35 @@ impl Backups<'_> {
         self.start_restore(&url, job, is_new).await
     }
 
-    /// Returns the backup or the point that a request selects, or `None` for the latest. The flag is set
-    /// if an operator has named it, now or for the restore that is resumed.
-    async fn choose(self, url: &TargetUrl, body: &RestoreBody) -> Result<(Option<String>, bool)> {
+    /// Describes a restore that does not start, with the keys that it would leave out now.
+    async fn preview_restore(
+        self,
+        url: &TargetUrl,
+        job: &Job,
+        manifest: &Manifest,
+    ) -> Result<JobReply> {
+        let targets = job.restore().map_or(&[][..], |restore| &restore.targets);
+        let now = self.runtime.backend.node.expiry_time();
+        let mut expired = ExpiredKeys::new(manifest, targets.iter().map(|one| one.source), now);
+        let target = self.open(url)?;
+        let read = timeout(PROMPT_TIMEOUT, expired.read(&target)).await;
+        read.unwrap_or(Ok(()))?;
+        Ok(JobReply {
+            state: "planned".to_owned(),
+            expired_keys: expired.count(),
+            estimated: expired.is_estimate(),
+            ..report::job(job)
+        })
+    }
+
+    /// Returns the backup or the point that a request selects, or `None` for the latest, and the time up to
+    /// which it must be the newest. There is no such time if an operator has named it, now or for the
+    /// restore that is resumed.
+    async fn choose(
+        self,
+        url: &TargetUrl,
+        body: &RestoreBody,
+    ) -> Result<(Option<String>, Option<UnixMillis>)> {
         let time = body.to.as_deref().map(str::parse::<PastTime>).transpose()?;
         if body.id.is_some() && time.is_some() {
             return Err(invalid("give either `id` or `to`".to_owned()));
@@ -95,13 +128,18 @@ impl Backups<'_> {
         let resumed = restore_to_resume(&ledger, url, body)
             .filter(|_| body.resume && !matches!(time, Some(PastTime::At(_))));
         let named = body.id.clone().or(resumed.map(|one| one.id.to_string()));
-        match time.filter(|_| named.is_none()) {
-            Some(time) => Ok((Some(self.find_at(url, time).await?.to_string()), false)),
-            None => Ok((named.clone(), named.is_some())),
+        match (named, time) {
+            (Some(id), _) => Ok((Some(id), None)),
+            (None, None) => Ok((None, Some(UnixMillis::MAX))),
+            (None, Some(time)) => {
+                let (id, time) = self.find_at(url, time).await?;
+                Ok((Some(id.to_string()), Some(time)))
+            }
         }
     }
 
-    async fn find_at(self, url: &TargetUrl, time: PastTime) -> Result<BackupId> {
+    /// Returns the backup or the point for a time, and that time in Unix milliseconds.
+    async fn find_at(self, url: &TargetUrl, time: PastTime) -> Result<(BackupId, UnixMillis)> {
         let node = &self.runtime.backend.node;
         let now = node.majority_time();
         let time = time.resolve(now.reached, now.latest)?;
@@ -112,7 +150,8 @@ impl Backups<'_> {
         let schedule = known.ledger.point_schedule().filter(|one| one.url == url);
         let live = restorable_end(state, schedule.map(|one| one.every), now.latest);
         let own = ClusterTag::of(node.identity().ring);
-        promptly(points::find_at(&target, time, &own, live.as_ref())).await
+        let id = promptly(points::find_at(&target, time, &own, live.as_ref())).await?;
+        Ok((id, time))
     }
 
     /// Protects the backup from the prunes of other clusters, and then records the job.
@@ -157,7 +196,7 @@ impl Backups<'_> {
 /// Returns the newest point, with the last time for which a restore may select it.
 ///
 /// While a schedule with this `period` takes points, that includes the wait for the next point. If the
-/// points fail or have stopped, the wait may become a gap, so the window ends where `backup list` ends it.
+/// points fail or have stopped, the wait may become a gap, so the window ends with the last attempt that succeeded.
 fn restorable_end(state: PointState, period: Option<u64>, now: u64) -> Option<points::Confirmed> {
     let mut live = state.confirmed.filter(|_| state.is_sound)?;
     if let Some(period) = period.filter(|_| state.problem.is_none()) {

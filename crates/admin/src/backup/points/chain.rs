@@ -22,7 +22,7 @@ use super::upkeep::Merger;
 use super::{Settings, Tenure};
 use crate::backup::members::Members;
 use crate::backup::operations::Backups;
-use crate::backup::target::{Target, patiently};
+use crate::backup::target::{Target, TargetUrl, patiently};
 use crate::backup::{TargetCache, report};
 
 /// How often the ledger is read while the points wait for a base.
@@ -138,7 +138,12 @@ impl Writer<'_> {
             self.targets.clear();
         }
         let target = (self.targets).open(&runtime.backend, &settings.url, &record.newest);
-        let target = target.await?;
+        let (target, url) = (target.await, TargetUrl::parse(&settings.url)?);
+        // A bare mount point would accept the next point.
+        if is_check_due || url.directory().is_some() {
+            Box::pin(backups.check_history(ledger, &url, target.as_deref())).await?;
+        }
+        let target = target?;
         if is_check_due {
             // A node may have been encrypted since the base began.
             let allows_plain = ledger.point_schedule().and_then(|one| one.allows_plain);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_control::region::RegionId;
+use ringwood_control::topology::NodeState;
 use ringwood_node::ShippingReport;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
@@ -50,6 +51,16 @@ pub(super) async fn await_delivery(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether a member of the region `name` is not healthy, and so cannot deliver its writes.
+pub(super) fn may_be_lost(snapshot: &ClusterSnapshot, name: &str) -> bool {
+    let region = snapshot.topology.regions().named(name).map(|one| one.id);
+    snapshot.topology.nodes().any(|node| {
+        Some(node.region) == region
+            && node.state != NodeState::Removed
+            && !snapshot.healthy_nodes().any(|id| id == node.id)
+    })
 }
 
 /// Returns the names of the healthy nodes of `region` that have undelivered writes, or do not respond.

@@ -260,7 +260,7 @@ impl Schedule {
     }
 
     pub(crate) fn windows(&self) -> Vec<(u64, u64)> {
-        let windows = run(points::windows(&self.store, None)).unwrap();
+        let windows = run(points::windows(&self.store)).unwrap();
         Vec::from_iter(windows.iter().map(|one| (one.from, one.until)))
     }
 

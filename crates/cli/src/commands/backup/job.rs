@@ -111,7 +111,7 @@ pub(super) fn run(
     if let Some(line) = restored_time(&started) {
         output::info(format, line);
     }
-    for line in settings(&started) {
+    for line in effects(&started) {
         output::info(format, line);
     }
     if detach {
@@ -127,23 +127,30 @@ pub(super) fn run(
     ended.require_success()
 }
 
-/// Returns a line with the cut and the end of the backup or the point that a restore writes. It has every
-/// write that a quorum acknowledged before the cut, and no write from after the end.
+/// Returns a line with the time of the backup or the point that a restore writes. That state has no later
+/// write, and every write that a quorum acknowledged before its cut. The line gives the cut as a duration,
+/// because `--to` with the cut would select an earlier state.
 pub(super) fn restored_time(job: &JobReply) -> Option<String> {
-    let cut = human::exact_time(job.restores_from?);
-    let end = human::exact_time(job.restores_to?);
+    let (cut, end) = (job.restores_from?, job.restores_to?);
+    let seconds = end.saturating_sub(cut).div_ceil(1000).max(1);
+    let length = human::duration(Duration::from_secs(seconds));
     Some(format!(
-        "the restore returns to the state of {cut}, and may hold later writes up to {end}"
+        "the restore returns to the state of {}, and may lack the writes of its last {length}",
+        human::exact_time(end)
     ))
 }
 
-/// Returns a line for each setting that differs between the backup of a restore and the cluster.
-pub(super) fn settings(job: &JobReply) -> impl Iterator<Item = String> {
+/// Returns a line for each setting that differs between the backup of a restore and the cluster, and one
+/// for the expired keys that a dry run has counted.
+pub(super) fn effects(job: &JobReply) -> impl Iterator<Item = String> {
     let changed = job.settings_changed.iter().map(|one| ("changes", one));
     let kept = job.settings_kept.iter().map(|one| ("keeps", one));
+    let expired = describe::expired_keys(job)
+        .map(|keys| format!("the restore leaves out {keys} whose expiry time has passed"));
     changed
         .chain(kept)
         .map(|(verb, one)| format!("the restore {verb} {}", output::single_line(one)))
+        .chain(expired)
 }
 
 fn warn_of_late_writes(job: &JobReply, format: Format) {
@@ -254,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restore_names_the_cut_and_the_end_of_fast_and_slow_backups() {
+    fn restore_names_the_end_and_the_length_of_fast_and_slow_backups() {
         let line = |cut| {
             restored_time(&JobReply {
                 restores_from: Some(cut),
@@ -264,13 +271,13 @@ mod tests {
         };
         assert_eq!(
             line(7_200_000).unwrap(),
-            "the restore returns to the state of 1970-01-01T02:00:00.000Z, and may hold later \
-             writes up to 1970-01-01T02:00:00.500Z"
+            "the restore returns to the state of 1970-01-01T02:00:00.500Z, and may lack the writes \
+             of its last 1 s"
         );
         assert_eq!(
-            line(250).unwrap(),
-            "the restore returns to the state of 1970-01-01T00:00:00.250Z, and may hold later \
-             writes up to 1970-01-01T02:00:00.500Z"
+            line(500).unwrap(),
+            "the restore returns to the state of 1970-01-01T02:00:00.500Z, and may lack the writes \
+             of its last 2 h 0 min"
         );
     }
 }

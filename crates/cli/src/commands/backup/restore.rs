@@ -26,7 +26,8 @@ pub(crate) struct Restore {
     /// Backup target, such as s3://bucket/prefix or file:///mnt/backups.
     #[arg(value_name = "URL")]
     target: String,
-    /// Backup to restore, from `backup list`. The default is the latest backup or recovery point.
+    /// Backup to restore, from `backup list`. The default is the latest backup or recovery point. If that
+    /// is incomplete or damaged, the command fails and names the one before it.
     #[arg(long)]
     id: Option<String>,
     /// Restore the latest recovery point or backup that holds no write from after this time: a duration
@@ -64,11 +65,12 @@ pub(crate) struct Restore {
     /// policies that acknowledge writes sooner. Also replace the TTL and the limits of an empty namespace.
     #[arg(long)]
     lower_settings: bool,
-    /// Check the request and list its namespaces and settings, but restore nothing.
+    /// Check the request, list its namespaces and settings, and count its expired keys, but restore nothing.
     #[arg(long, conflicts_with = "abandon")]
     dry_run: bool,
     /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
-    /// The default is 16. Raise it if the backup was already restored into another cluster.
+    /// The default is 33, or 16 in the cluster that took the backup. Raise it if the backup was already
+    /// restored into another cluster.
     #[arg(long, value_name = "N")]
     generation_margin: Option<u16>,
     /// Skip the confirmation prompt.
@@ -130,7 +132,7 @@ impl Restore {
                 &planned,
                 &format!("backup {id} can be restored into {names}; nothing was changed"),
             )?;
-            for line in job::settings(&planned).filter(|_| format == Format::Table) {
+            for line in job::effects(&planned).filter(|_| format == Format::Table) {
                 output::text(format_args!("{line}\n"))?;
             }
             if self.overwrite && !self.keep_tokens && format == Format::Table {
@@ -173,7 +175,7 @@ fn preview(client: &Client, body: &mut RestoreBody, format: Format) -> Result<()
     };
     let planned = job::send(client.admin().restore(&dry_run))?;
     let time = job::restored_time(&planned);
-    for line in time.into_iter().chain(job::settings(&planned)) {
+    for line in time.into_iter().chain(job::effects(&planned)) {
         output::info(format, line);
     }
     if body.to.take().is_some() {

@@ -112,6 +112,10 @@ pub(super) fn schedule(status: &BackupStatus) -> Vec<Vec<String>> {
         vec!["schedule".to_owned(), schedule],
         vec!["last backup".to_owned(), last],
     ];
+    if let Some(lost) = &status.lost_history {
+        let text = format!("the target has lost backup {}", lost.backup);
+        rows.push(vec!["lost history".to_owned(), text]);
+    }
     if let Some(points) = &status.points {
         let mut newest = describe::newest_point(points);
         if status.overdue {
@@ -136,11 +140,14 @@ pub(super) fn schedule(status: &BackupStatus) -> Vec<Vec<String>> {
     rows
 }
 
-/// Returns the schedule, and then each job under its start time, latest first.
+/// Returns the schedule, and then the jobs, latest first. A backup has the time that selects it in
+/// `restore --to`, and any other job has its start time.
 pub(super) fn status(status: &BackupStatus) -> Vec<Vec<String>> {
     let mut rows = schedule(status);
     for job in &status.jobs {
-        rows.push(vec![human::timestamp(job.started_at), describe::job(job)]);
+        let stored_at = job.restores_to.filter(|_| job.kind == "backup");
+        let time = human::exact_time(stored_at.unwrap_or(job.started_at));
+        rows.push(vec![time, describe::job(job)]);
         if let Some(problem) = &job.problem {
             rows.push(vec![String::new(), format!("retrying after: {problem}")]);
         }

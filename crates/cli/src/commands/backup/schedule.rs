@@ -3,11 +3,12 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
-use ringwood_api::json::ScheduleBody;
+use ringwood_api::json::{BackupStatus, ScheduleBody};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
+use ringwood_cli_core::ui::confirm;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::units::{Seconds, Span, with_unit};
 
@@ -19,8 +20,9 @@ const FIRST_POINT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Set, show or remove the schedule of recovery points or regular backups.
 ///
 /// With --keep-for, each period adds a recovery point for `ringwood restore --to`. The cluster stores
-/// one schedule, and a new one replaces it. The first backup starts at once, and the command follows
-/// it. Without arguments, the command prints the current schedule.
+/// one schedule, and a new one replaces it. Ending the points in this way needs a confirmation. Setting
+/// the schedule also accepts that its target has lost earlier backups. The first backup starts at once, and
+/// the command follows it. Without arguments, the command prints the current schedule.
 #[derive(Args, Debug)]
 #[command(
     mut_arg("rate", |rate| rate.requires("target")),
@@ -47,6 +49,9 @@ pub(crate) struct Schedule {
     throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
+    /// Skip the confirmation prompt when regular backups replace a schedule of recovery points.
+    #[arg(short, long)]
+    yes: bool,
     /// Remove the schedule. Existing backups stay, and a running one continues.
     #[arg(long, conflicts_with_all = ["target", "every", "keep_for", "keep", "allow_plain", "rate", "detach"])]
     off: bool,
@@ -78,7 +83,12 @@ impl Schedule {
             keep_for: self.keep_for.map(|Seconds(seconds)| seconds),
             rate: self.throttle.bytes_per_second(),
         };
+        let before = job::status(client)?;
+        if !self.yes && body.keep_for.is_none() {
+            confirm_end_of_points(&before)?;
+        }
         let status = job::send(client.admin().schedule(&body))?;
+        report_replaced(&before, format);
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));
@@ -97,6 +107,36 @@ impl Schedule {
                 ended.require_success()
             }
         }
+    }
+}
+
+/// Asks the operator whether regular backups may replace the schedule, if it takes recovery points.
+fn confirm_end_of_points(status: &BackupStatus) -> Result<()> {
+    let Some(points) = (status.schedule.as_ref()).filter(|one| one.keep_for.is_some()) else {
+        return Ok(());
+    };
+    let effect = format!(
+        "a cluster has one schedule, so this would end its recovery points ({})",
+        output::single_line(&rows::describe_schedule(points))
+    );
+    let refused = format!("{effect}; nothing was changed");
+    let is_confirmed = confirm::ask(&format!("{effect}. Continue?"), &refused)?;
+    ensure!(is_confirmed, "nothing was changed");
+    Ok(())
+}
+
+/// Names the schedule that has been replaced, and the loss that has been accepted with it.
+fn report_replaced(before: &BackupStatus, format: Format) {
+    if let Some(schedule) = &before.schedule {
+        let text = format!(
+            "replaced the schedule: {}",
+            rows::describe_schedule(schedule)
+        );
+        output::info(format, output::single_line(&text));
+    }
+    if let Some(lost) = &before.lost_history {
+        let text = format!("accepted that {} has lost backup {}", lost.url, lost.backup);
+        output::warn(format, &output::single_line(&text));
     }
 }
 

@@ -84,8 +84,8 @@ fn standalone_node_restores_each_moment_across_a_restart_and_a_rollback() {
         &format!("restore URL --to {good_at} --overwrite --dry-run"),
     );
     assert_eq!(planned["restores_to"], good_at);
-    let cut = exact_time(planned["restores_from"].as_u64().unwrap());
-    let line = format!("the restore returns to the state of {cut}, and may hold later writes");
+    let end = exact_time(good_at);
+    let line = format!("the restore returns to the state of {end}, and may lack the writes");
     assert!(copy.err.starts_with(&line), "{copy:?}");
     let refused = node.run(&site.words(&format!("restore URL --to {too_early} --overwrite --yes")));
     let from = site.json(&node, "backup list URL")["windows"][0]["from"].as_u64();

@@ -138,8 +138,8 @@ pub(in crate::grpc) async fn set_home(
         region: request.region,
         accept_loss: request.accept_loss,
     };
-    let (context, namespaces) = (call.context(), call.app.service.namespaces());
-    let reply = namespaces.set_home(&context, &request.name, &body).await?;
+    let (context, homes) = (call.context(), call.app.service.homes());
+    let reply = homes.set_home(&context, &request.name, &body).await?;
     let forced_shards = reply.forced_shards.into_iter().map(u32::from).collect();
     Ok(pb::SetNamespaceHomeResponse { forced_shards })
 }

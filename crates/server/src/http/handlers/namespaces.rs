@@ -115,9 +115,9 @@ async fn set_home(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let body = parse(&call.read_json().await?.bytes)?;
-    let namespaces = call.app.service.namespaces();
+    let homes = call.app.service.homes();
     Ok(json::ok(
-        &namespaces.set_home(&call.context, &name, &body).await?,
+        &homes.set_home(&call.context, &name, &body).await?,
     ))
 }
 

@@ -10,6 +10,7 @@ import { openDialog, toast } from "../../ui/dialog.js";
 
 const TARGET_HINT =
   "s3://, gs://, az://, or file:// for a folder that all nodes share. The nodes supply the credentials.";
+const KIND_HINT = "A cluster has one schedule, so backups at long intervals end its points.";
 
 /**
  * @param {string} lastUrl
@@ -169,7 +170,7 @@ export function setSchedule(schedule, lastUrl, onDone) {
   showLimits();
   openDialog({
     title: "Backup schedule",
-    content: [field("Target", url, TARGET_HINT), field("Kind", kind), limits],
+    content: [field("Target", url, TARGET_HINT), field("Kind", kind, KIND_HINT), limits],
     action: "Save the schedule",
     async submit() {
       const target = url.value.trim();
