@@ -43,6 +43,10 @@ pub enum InjectedBug {
     ChangeMissed,
     /// A scan takes its position at its end, so the next backup skips the writes that ran beside it.
     PositionAfterScan,
+    /// One reply proves that an object is missing or damaged.
+    OneReadTrusted,
+    /// One listing proves which objects exist.
+    OneListingTrusted,
 }
 
 #[cfg(feature = "plant")]

@@ -31,6 +31,8 @@ use crate::id::BackupId;
 
 /// The number of hexadecimal digits in the id of a key.
 const KEY_ID_LEN: usize = 16;
+/// The number of hexadecimal digits in a checksum.
+const CHECKSUM_LEN: usize = 32;
 pub(crate) const CATALOG: &str = "catalog";
 pub(crate) const PARTS: &str = "parts";
 pub(crate) const DATA: &str = "data";
@@ -152,6 +154,16 @@ pub(crate) fn has_content(name: &str, content: &[u8]) -> bool {
     name.ends_with(&checksum(content))
 }
 
+/// Returns whether an object matches its checksum. A document in the catalog begins with the checksum of
+/// its other bytes, and any other object has it in its name.
+pub(crate) fn has_checksum(name: &str, content: &[u8]) -> bool {
+    if !name.starts_with(CATALOG) {
+        return has_content(name, content);
+    }
+    let parts = content.split_at_checked(CHECKSUM_LEN);
+    parts.is_some_and(|(sum, rest)| sum == checksum(rest).as_bytes())
+}
+
 /// Returns the backup that wrote an object, or `None` if the name is not in this layout.
 pub(crate) fn owner(name: &str) -> Option<BackupId> {
     let id = match name.split_once('/')? {
@@ -171,6 +183,9 @@ pub(crate) fn owner(name: &str) -> Option<BackupId> {
 /// Returns the partition of a part index or a segment.
 pub(crate) fn partition(name: &str) -> Option<PartitionId> {
     let (number, checksum) = name.rsplit_once('/')?.1.split_once('-')?;
-    let number = number.parse().ok().filter(|_| checksum.len() == 32)?;
+    let number = number
+        .parse()
+        .ok()
+        .filter(|_| checksum.len() == CHECKSUM_LEN)?;
     Some(PartitionId::new(number))
 }

@@ -1,5 +1,9 @@
-//! The interface to an object store, and calls that attach the object's name to each error.
+//! The interface to an object store, and the calls through which all jobs use it.
+//!
+//! The calls attach the object's name to each error. They also confirm each reply from which a job could
+//! conclude that data is missing or damaged, because a proxy or a cache can give one wrong reply (`backup-10`).
 
+mod confirm;
 mod read_ahead;
 
 use std::future::Future;
@@ -10,6 +14,7 @@ use ringwood_env::encryption::Key;
 
 use crate::error::{Error, Result};
 
+pub(crate) use confirm::{delete, get, get_range, list};
 pub(crate) use read_ahead::{Blocks, ReadAhead};
 
 /// An object store, as seen below the URL of a backup target.
@@ -59,7 +64,7 @@ pub trait Store: Sync {
 }
 
 /// The result of a read.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
     /// The requested bytes.
     pub content: Bytes,
@@ -67,10 +72,21 @@ pub struct Fetched {
     pub object_len: u64,
 }
 
+impl Fetched {
+    /// Reduces the content of a whole object to those bytes of a range that it has.
+    #[must_use]
+    pub fn slice(self, range: Range<u64>) -> Self {
+        Self {
+            content: slice(&self.content, range),
+            object_len: self.object_len,
+        }
+    }
+}
+
 /// The reason why a request to the store failed. The text must not contain credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreError {
-    /// The object does not exist.
+    /// The store itself reports that the object does not exist.
     NotFound,
     /// The request may succeed later. A write or a delete may have taken effect.
     Unavailable(String),
@@ -80,34 +96,29 @@ pub enum StoreError {
 
 impl StoreError {
     fn of(self, action: &'static str, object: &str) -> Error {
-        let object = object.to_owned();
         let (cause, is_transient) = match self {
-            Self::NotFound => return Error::Missing { object },
+            // This is no answer to a write or a listing. Reads and deletes handle it before they get here.
+            Self::NotFound => ("the store responded \"not found\"".to_owned(), true),
             Self::Unavailable(cause) => (cause, true),
             Self::Refused(cause) => (cause, false),
         };
         Error::Store {
             action,
-            object,
+            object: object.to_owned(),
             cause,
             is_transient,
         }
     }
 }
 
+/// Returns the temporary error for replies about `object` that cannot all be true.
+pub(crate) fn contradiction(object: &str, cause: &str) -> Error {
+    StoreError::Unavailable(cause.to_owned()).of("read", object)
+}
+
 pub(crate) async fn put(store: &impl Store, name: &str, content: Bytes) -> Result<()> {
     let written = store.put(name, content).await;
     written.map_err(|error| error.of("write", name))
-}
-
-pub(crate) async fn get(store: &impl Store, name: &str, len: Option<u64>) -> Result<Fetched> {
-    let fetched = store.get(name, len).await;
-    fetched.map_err(|error| error.of("read", name))
-}
-
-pub(crate) async fn get_range(store: &impl Store, name: &str, range: Range<u64>) -> Result<Bytes> {
-    let content = store.get_range(name, range).await;
-    content.map_err(|error| error.of("read", name))
 }
 
 /// Returns those bytes of a range that `content` has.
@@ -126,20 +137,12 @@ pub(crate) async fn put_verified(store: &impl Store, name: &str, content: Bytes)
     }
 }
 
-/// Returns the names below a folder in ascending order.
-pub(crate) async fn list(store: &impl Store, folder: &str) -> Result<Vec<String>> {
+/// Like [`list`], but trusts one reply. The caller must be safe if a name is omitted or outdated.
+pub(crate) async fn list_once(store: &impl Store, folder: &str) -> Result<Vec<String>> {
     let names = store.list(folder).await;
     let mut names = names.map_err(|error| error.of("list", &format!("{folder}/")))?;
     names.sort_unstable();
     Ok(names)
-}
-
-/// Deletes an object if it exists.
-pub(crate) async fn delete(store: &impl Store, name: &str) -> Result<()> {
-    match store.delete(name).await {
-        Ok(()) | Err(StoreError::NotFound) => Ok(()),
-        Err(error) => Err(error.of("delete", name)),
-    }
 }
 
 pub(crate) async fn exists(store: &impl Store, name: &str) -> Result<bool> {

@@ -27,13 +27,14 @@ pub(super) use client::blocking;
 pub(crate) use location::TargetUrl;
 
 use client::Client;
+use failure::Absence;
 
 /// The size of each part of a multipart upload, which is the minimum that S3 accepts. An object
 /// that fills two parts is uploaded in parts, so that a failed request repeats little work.
 const PART_LEN: usize = 5 << 20;
-/// The pauses before a write that met a conflicting operation is repeated. The library repeats a
-/// request after all other temporary errors.
-const CONFLICT_PAUSES: [Duration; 3] = [
+/// The pauses before an operation is repeated after a temporary error that the library does not know,
+/// such as a conflict or the 404 of a proxy. The library repeats a request after all others.
+const PAUSES: [Duration; 3] = [
     Duration::from_millis(100),
     Duration::from_millis(300),
     Duration::from_secs(1),
@@ -112,8 +113,68 @@ impl Target {
         uploaded.map(drop)
     }
 
-    fn failure(&self, error: &object_store::Error) -> StoreError {
-        failure::classify(error, &self.client.secrets)
+    /// Reads an object, or those bytes of a range that it has.
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Fetched, StoreError> {
+        let path = self.path(name);
+        let mut attempts = 0;
+        loop {
+            let mut fetched = self.fetch(&path, range.clone()).await;
+            // An empty or truncated object has no such range. The whole object shows whether that is so.
+            if let Some(range) = &range
+                && fetched.as_ref().is_err_and(failure::may_be_bad_range)
+            {
+                fetched = (self.fetch(&path, None).await).map(|whole| whole.slice(range.clone()));
+            }
+            match fetched {
+                Ok(fetched) => return Ok(fetched),
+                Err(error) => match self.is_absent(name, &error).await? {
+                    true => return Err(StoreError::NotFound),
+                    false => self.pause_or_fail(&error, &mut attempts).await?,
+                },
+            }
+        }
+    }
+
+    async fn fetch(
+        &self,
+        path: &ObjectPath,
+        range: Option<Range<u64>>,
+    ) -> object_store::Result<Fetched> {
+        let options = GetOptions::new().with_range(range);
+        let result = self.client.store.get_opts(path, options).await?;
+        let object_len = result.meta.size;
+        let content = result.bytes().await?;
+        Ok(Fetched {
+            content,
+            object_len,
+        })
+    }
+
+    /// Returns whether a failed read or delete proves that the object does not exist. Some proxies replace
+    /// the body of every 404, so a listing decides if the response lacks the store's code.
+    async fn is_absent(&self, name: &str, error: &object_store::Error) -> Result<bool, StoreError> {
+        match failure::absence(error) {
+            Some(Absence::Certain) => Ok(true),
+            Some(Absence::Doubtful) => {
+                let folder = name.rsplit_once('/').map_or(name, |(folder, _)| folder);
+                Ok(self.list(folder).await?.iter().all(|one| one != name))
+            }
+            None => Ok(false),
+        }
+    }
+
+    /// Counts a failed attempt. Waits if another one should follow, and otherwise returns the failure.
+    async fn pause_or_fail(
+        &self,
+        error: &object_store::Error,
+        attempts: &mut usize,
+    ) -> Result<(), StoreError> {
+        match PAUSES.get(*attempts) {
+            Some(&pause) if failure::is_worth_repeating(error) => tokio::time::sleep(pause).await,
+            _ => return Err(failure::classify(error, &self.client.secrets)),
+        }
+        *attempts += 1;
+        Ok(())
     }
 }
 
@@ -122,84 +183,55 @@ impl Store for Target {
         &self.keys
     }
 
+    /// A failed attempt may have stored the object. The next one writes the same bytes, which is harmless.
     async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
-        let path = self.path(name);
-        let mut pauses = CONFLICT_PAUSES.into_iter();
+        let (path, store) = (self.path(name), &self.client.store);
+        let mut attempts = 0;
         loop {
             let written = match content.len() >= 2 * PART_LEN && self.url.directory().is_none() {
                 true => self.put_in_parts(&path, content.clone()).await,
-                false => self
-                    .client
-                    .store
-                    .put(&path, content.clone().into())
-                    .await
-                    .map(drop),
+                false => store.put(&path, content.clone().into()).await.map(drop),
             };
-            let is_conflict = written
-                .as_ref()
-                .is_err_and(|error| failure::is_conflict(&error.to_string()));
-            match pauses.next().filter(|_| is_conflict) {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => return written.map_err(|error| self.failure(&error)),
+            match written {
+                Ok(()) => return Ok(()),
+                Err(error) => self.pause_or_fail(&error, &mut attempts).await?,
             }
         }
     }
 
     async fn get(&self, name: &str, len: Option<u64>) -> Result<Fetched, StoreError> {
-        let path = self.path(name);
-        let get = async |len: Option<u64>| {
-            let options = GetOptions::new().with_range(len.map(|len| 0..len));
-            let result = self.client.store.get_opts(&path, options).await?;
-            let object_len = result.meta.size;
-            let content = result.bytes().await?;
-            Ok(Fetched {
-                content,
-                object_len,
-            })
-        };
-        let fetched = match get(len).await {
-            // An empty object has no valid range.
-            Err(error) if len.is_some() && failure::is_bad_range(&error) => get(None).await,
-            fetched => fetched,
-        };
-        fetched.map_err(|error| match failure::is_missing_object(&error) {
-            true => StoreError::NotFound,
-            false => self.failure(&error),
-        })
+        self.read(name, len.map(|len| 0..len)).await
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        match self.client.store.get_range(&self.path(name), range).await {
-            Ok(content) => Ok(content),
-            // The object ends before the range.
-            Err(error) if failure::is_bad_range(&error) => Ok(Bytes::new()),
-            Err(error) if failure::is_missing_object(&error) => Err(StoreError::NotFound),
-            Err(error) => Err(self.failure(&error)),
-        }
+        Ok(self.read(name, Some(range)).await?.content)
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        let prefix = self.url.prefix();
+        let (prefix, path) = (self.url.prefix(), self.path(folder));
         let relative = |object: object_store::ObjectMeta| {
             let parts = object.location.prefix_match(&prefix).into_iter().flatten();
             String::from(parts.collect::<ObjectPath>())
         };
-        let names = self
-            .client
-            .store
-            .list(Some(&self.path(folder)))
-            .map_ok(relative);
-        names
-            .try_collect()
-            .await
-            .map_err(|error| self.failure(&error))
+        let mut attempts = 0;
+        loop {
+            let names = self.client.store.list(Some(&path)).map_ok(relative);
+            match names.try_collect::<Vec<_>>().await {
+                Ok(names) => return Ok(names),
+                Err(error) => self.pause_or_fail(&error, &mut attempts).await?,
+            }
+        }
     }
 
     async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.client.store.delete(&self.path(name)).await {
-            Err(error) if !failure::is_missing_object(&error) => Err(self.failure(&error)),
-            _ => Ok(()),
+        let path = self.path(name);
+        let mut attempts = 0;
+        while let Err(error) = self.client.store.delete(&path).await
+            && !self.is_absent(name, &error).await?
+        {
+            self.pause_or_fail(&error, &mut attempts).await?;
         }
+        Ok(())
     }
 }
 

@@ -1,6 +1,5 @@
-//! One backup as the catalog lists it, and the order of the list.
+//! One backup as the catalog lists it.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ringwood_env::UnixMillis;
@@ -115,39 +114,4 @@ impl Marks {
         let is_in_gap = |time| self.gaps.iter().any(|gap| gap.contains(&time));
         !self.is_damaged && !id.point_time().is_some_and(is_in_gap)
     }
-}
-
-/// Sorts backups, oldest first.
-///
-/// Only their times relate the backups of different series. A clock can be wrong, however, so the
-/// backups of each series then exchange places until they are in the order of their jobs.
-pub(super) fn sort(mut entries: Vec<Entry>) -> Vec<Entry> {
-    // Ids order backups by the second. The plan has the exact time.
-    entries.sort_by_key(|one| {
-        (
-            one.id.second().to_owned(),
-            one.plan().map(|plan| plan.started_at),
-        )
-    });
-    let job = |at: &usize| {
-        entries[*at]
-            .origin()?
-            .job
-            .filter(|_| !is_injected(InjectedBug::OrderedByClock))
-    };
-    let mut by_series = BTreeMap::<_, Vec<usize>>::new();
-    for at in (0..entries.len()).filter(|at| job(at).is_some()) {
-        by_series.entry(entries[at].series()).or_default().push(at);
-    }
-    let mut places = Vec::from_iter(0..entries.len());
-    for by_time in by_series.into_values() {
-        let mut by_job = by_time.clone();
-        by_job.sort_by_key(job);
-        for (from, to) in by_job.into_iter().zip(by_time) {
-            places[from] = to;
-        }
-    }
-    BTreeMap::from_iter(places.into_iter().zip(entries))
-        .into_values()
-        .collect()
 }

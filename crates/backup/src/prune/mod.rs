@@ -10,7 +10,9 @@
 //! 3. List the catalog. The owner of each candidate wrote its plan before the candidate, so a
 //!    running backup is in this list.
 //! 4. Keep every object whose owner is listed, every object that a complete backup refers to, and
-//!    the base of every incomplete backup. Delete the other candidates.
+//!    the base of every incomplete backup.
+//! 5. Check with a read that the owners of the other candidates have no plan, so that no deletion rests
+//!    on listings alone (`backup-10`). Delete those candidates.
 //!
 //! A backup that begins after step 3 checks that its base still exists, so the base was listed.
 //! If a backup is removed during steps 3 and 4, they are repeated, because it may be the base of a
@@ -78,23 +80,51 @@ pub async fn prune(
     let mut remnants = store::list(store, layout::CATALOG).await?;
     let removed = catalog::remnants(&remnants);
     remnants.retain(|name| layout::owner(name).is_some_and(|id| removed.contains(&id)));
-    let mut folders = vec![layout::PARTS.to_owned(), layout::DATA.to_owned()];
-    match retention.with_points {
-        // This also finds the objects that a deposed leader wrote after their chain was removed.
-        true => folders.push(layout::POINTS.to_owned()),
-        false => folders.extend(removed.iter().map(layout::chain)),
-    }
-    let mut candidates = Vec::new();
-    for folder in &folders {
-        candidates.extend(store::list(store, folder).await?);
-    }
+    let mut candidates = list_candidates(store, retention, &removed).await?;
     let (needed, mut objects) = (mark(store).await?, 0);
-    for names in [candidates, remnants] {
-        let garbage = names.iter().filter(|name| !needed.contains(name));
-        let deletes: Vec<_> = garbage.map(|name| store::delete(store, name)).collect();
+    candidates.retain(|name| !needed.contains(name));
+    remnants.retain(|name| !needed.contains(name));
+    let owners = candidates.iter().chain(&remnants);
+    let owners = BTreeSet::from_iter(owners.filter_map(|name| layout::owner(name)));
+    let checks = Vec::from_iter(owners.iter().map(|id| confirm_no_plan(store, id)));
+    store::run_all(checks).await?;
+    for garbage in [candidates, remnants] {
+        let deletes = Vec::from_iter(garbage.iter().map(|name| store::delete(store, name)));
         objects += store::run_all(deletes).await?.len() as u64;
     }
     Ok(Pruned { backups, objects })
+}
+
+/// Lists the objects outside the catalog that may be garbage, including the points of the `removed` backups.
+async fn list_candidates(
+    store: &impl Store,
+    retention: &Retention,
+    removed: &BTreeSet<BackupId>,
+) -> Result<Vec<String>> {
+    // These folders are large, and the next prune finds an object that a listing omits.
+    let mut candidates = store::list_once(store, layout::PARTS).await?;
+    candidates.extend(store::list_once(store, layout::DATA).await?);
+    let folders = match retention.with_points {
+        // This also finds the objects that a deposed leader wrote after their chain was removed.
+        true => vec![layout::POINTS.to_owned()],
+        false => removed.iter().map(layout::chain).collect(),
+    };
+    for folder in &folders {
+        candidates.extend(store::list(store, folder).await?);
+    }
+    Ok(candidates)
+}
+
+/// Checks that a backup which the listings of the catalog omit has really been removed.
+async fn confirm_no_plan(store: &impl Store, id: &BackupId) -> Result<()> {
+    let name = layout::plan(id);
+    match store::exists(store, &name).await? {
+        true => Err(store::contradiction(
+            &name,
+            "the store has this object, but does not list it",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// Lists a withdrawn backup again if a restore has begun to use it, and returns whether it did.
@@ -131,10 +161,11 @@ impl Needed {
 
 /// Finds the needed objects for a catalog that did not change in the meantime.
 async fn mark(store: &impl Store) -> Result<Needed> {
-    let mut names = store::list(store, layout::CATALOG).await?;
+    let mut names = store::list_once(store, layout::CATALOG).await?;
     for _ in 0..MARK_ATTEMPTS {
         let needed = needed_by(store, &names).await;
-        let before = std::mem::replace(&mut names, store::list(store, layout::CATALOG).await?);
+        let after = store::list_once(store, layout::CATALOG).await?;
+        let before = std::mem::replace(&mut names, after);
         if names == before {
             return needed;
         }

@@ -2,7 +2,8 @@
 //!
 //! A backup leaves only when enough later backups can take its place. A later backup counts if it
 //! belongs to the same [series](crate::Origin::series) of the same cluster, is not known to be
-//! damaged, and lacks no data that the earlier one could restore.
+//! damaged, and lacks no data that the earlier one could restore. A backup that is dated far ahead of the
+//! confirmed time does not count, because it lacks the keys that had expired only by its clock.
 //!
 //! The base of recovery points is outside these limits. It leaves once its points have expired.
 
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Entry, State};
+use crate::catalog::{Entry, State, is_far_ahead, is_known_to_follow};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
 use crate::manifest::{Manifest, Plan};
@@ -120,7 +121,7 @@ impl Retention {
         own: &ClusterTag,
         now: UnixMillis,
     ) -> Vec<&'a Entry> {
-        let mut later_by_series = BTreeMap::<_, Vec<(&BackupId, Coverage<'_>)>>::new();
+        let mut later_by_series = BTreeMap::<_, Vec<(&Entry, Coverage<'_>)>>::new();
         let mut removed = Vec::new();
         for entry in entries.iter().rev() {
             let is_removed = match &entry.state {
@@ -133,9 +134,12 @@ impl Retention {
                 State::Complete(plan, manifest) => {
                     let coverage = Coverage::of(plan, manifest);
                     let later = later_by_series.entry(entry.series()).or_default();
-                    let successors = later.iter().filter(|(_, one)| one.replaces(coverage));
-                    let successors: Vec<&BackupId> = successors.map(|&(id, _)| id).collect();
-                    later.extend((!entry.marks.is_damaged).then_some((&entry.id, coverage)));
+                    let successors = later.iter().filter(|(one, covered)| {
+                        covered.replaces(coverage) && is_known_to_follow(one, entry)
+                    });
+                    let successors = Vec::from_iter(successors.map(|&(one, _)| &one.id));
+                    let counts = !entry.marks.is_damaged && !is_far_ahead(plan.started_at, now);
+                    later.extend(counts.then_some((entry, coverage)));
                     !self.keeps(entry, &successors, now.saturating_sub(plan.started_at))
                 }
                 State::Incomplete(plan) => {

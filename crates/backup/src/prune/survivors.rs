@@ -12,7 +12,7 @@ use super::retention::{Retention, can_replace};
 use crate::catalog::{self, Entry, State};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, Plan};
 use crate::marks;
 use crate::replicas::Replicas;
 use crate::store::{self, Store};
@@ -45,9 +45,14 @@ pub async fn verify_survivors(
     for entry in &removed {
         // A limit relies on later backups. An operator who names a backup may also keep earlier ones.
         let is_named = retention.remove.contains(&entry.id);
+        let is_trusted = |other: &Entry| {
+            let is_ahead = |plan: &Plan| catalog::is_far_ahead(plan.started_at, now);
+            catalog::is_known_to_follow(other, entry) && !other.plan().is_some_and(is_ahead)
+        };
         let substitutes = Vec::from_iter(
             (entries.iter().rev())
                 .take_while(|other| is_named || other.id != entry.id)
+                .filter(|other| is_named || is_trusted(other))
                 .filter(|other| survives(other) && can_replace(other, entry)),
         );
         // Without any substitute, the operator has named the last backup and expects none to remain.

@@ -63,7 +63,9 @@ impl<S: Store> Store for ReadAhead<'_, S> {
             return self.store.get_range(name, range).await;
         }
         let start = range.start - range.start % BLOCK_STEP;
-        let block = match self.blocks.find(name, start) {
+        // A block that ends before the range may come from a reply that was cut short.
+        let covers = |block: &Bytes| start + block.len() as u64 >= range.end;
+        let block = match self.blocks.find(name, start).filter(covers) {
             Some(block) => block,
             None => {
                 let end = start.saturating_add(BLOCK_STEP + SMALL_READ);

@@ -1,5 +1,6 @@
 //! No automatic step removes the last restorable backup, or one that a restore needs (`backup-7`).
 
+mod clock;
 mod cluster;
 mod random;
 

@@ -17,6 +17,7 @@ use sha2::{Digest, Sha512};
 use crate::cluster::wait_until;
 use node::Node;
 use proxy::Fault;
+pub(crate) use proxy::read_request;
 use store::{KEY_ID, KEYS, OTHER_KEYS, SECRET_KEY, Store, URL};
 
 fn target() -> Value {

@@ -1,4 +1,7 @@
-//! Turns the errors of `object_store` into short causes that are free of credentials.
+//! Classifies the errors of `object_store`, and turns them into short causes that are free of credentials.
+//!
+//! The class of an error follows from its type, its HTTP status and the code in the response body. It never
+//! follows from a search of the message, which contains names that a user has chosen.
 //!
 //! The library's messages contain whole URLs and response bodies. A URL may have a signature in its
 //! query, and an S3 error may repeat the signed request. A cause therefore keeps only the server's
@@ -7,32 +10,68 @@
 use std::error::Error;
 use std::io;
 
+use object_store::RetryError;
+use object_store::client::{HttpError, HttpErrorKind};
 use ringwood_backup::StoreError;
 use url::Url;
 
-/// The text that precedes an HTTP status in the library's messages. It has no accessor for it.
-const STATUS_MARKER: &str = "status code: ";
-/// The text that precedes an error that S3 sends in the body of a response with status 200.
-const LATE_ERROR_MARKER: &str = "returned error response: ";
 /// The addresses from which the library fetches credentials if none are configured.
 const METADATA_HOSTS: [&str; 3] = [
     "169.254.169.254",
     "[fd00:ec2::254]",
     "metadata.google.internal",
 ];
-/// The codes with which S3 and STS report a temporary condition under status 400.
-const TEMPORARY_CODES: [&str; 3] = ["RequestTimeout", "Throttling", "IDPCommunicationError"];
+/// The codes with which a store reports that an object does not exist.
+const NO_OBJECT_CODES: [&str; 2] = ["NoSuchKey", "BlobNotFound"];
+/// The codes with which a store reports that the bucket does not exist.
+const NO_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+/// The codes of temporary conditions that have a status from 400 to 499.
+const TEMPORARY_CODES: [&str; 12] = [
+    // A slow request, or a busy service.
+    "RequestTimeout",
+    "Throttling",
+    "IDPCommunicationError",
+    // A concurrent operation on the same object.
+    "OperationAborted",
+    "ConditionalRequestConflict",
+    // An upload in parts has ended. Perhaps it is complete, and the library has repeated its last
+    // request because the reply was lost. In Azure, a concurrent upload may have discarded its parts.
+    "NoSuchUpload",
+    "InvalidBlockList",
+    // The body was damaged on its way to the store.
+    "IncompleteBody",
+    "BadDigest",
+    "XAmzContentSHA256Mismatch",
+    "CrcMismatch",
+    "Md5Mismatch",
+];
 /// The maximum number of characters in a cause.
 const CAUSE_LEN_MAX: usize = 300;
 /// Shorter values are not secret, and replacing them would garble messages.
 const SECRET_LEN_MIN: usize = 6;
 
+/// The evidence in an error that an object does not exist.
+pub(super) enum Absence {
+    /// The store itself reports it.
+    Certain,
+    /// The response is a 404 without the store's code, so a proxy may have sent it.
+    Doubtful,
+}
+
+/// The last response to a request that has failed.
+struct Response<'a> {
+    status: u16,
+    /// The status as text, such as `403 Forbidden`.
+    reason: String,
+    body: &'a str,
+}
+
 /// Describes an error, and decides whether a retry may succeed.
 pub(super) fn classify(error: &object_store::Error, secrets: &[String]) -> StoreError {
-    let chain = std::iter::successors(Some(error as &dyn Error), |&one| one.source());
-    let root = chain.last().unwrap_or(error);
-    let root_kind = root.downcast_ref::<io::Error>().map(io::Error::kind);
-    let (cause, is_transient) = describe(&error.to_string(), &root.to_string(), root_kind);
+    let (cause, is_transient) = match find::<RetryError>(error) {
+        Some(request) => describe_request(request),
+        None => (root(error).to_string(), !is_permanent(error)),
+    };
     let cause = redact(&cause, secrets);
     match is_transient {
         true => StoreError::Unavailable(cause),
@@ -40,65 +79,131 @@ pub(super) fn classify(error: &object_store::Error, secrets: &[String]) -> Store
     }
 }
 
-/// Returns whether an object is missing from a bucket or a directory that exists.
-pub(super) fn is_missing_object(error: &object_store::Error) -> bool {
-    let text = error.to_string();
-    matches!(error, object_store::Error::NotFound { .. })
-        && !text.contains("NoSuchBucket")
-        && !text.contains("ContainerNotFound")
+/// Returns the evidence that an object is missing from a bucket or a directory that exists.
+pub(super) fn absence(error: &object_store::Error) -> Option<Absence> {
+    if !matches!(error, object_store::Error::NotFound { .. }) {
+        return None;
+    }
+    match response(error) {
+        // This is a directory, or the store's result for one object within a batch of deletes.
+        None => Some(Absence::Certain),
+        Some(response) if response.has_code(&NO_OBJECT_CODES) => Some(Absence::Certain),
+        Some(response) if response.has_code(&NO_BUCKET_CODES) => None,
+        Some(_) => Some(Absence::Doubtful),
+    }
 }
 
-/// Returns whether a read failed because its range lies outside the object.
-pub(super) fn is_bad_range(error: &object_store::Error) -> bool {
-    let text = error.to_string();
-    status(&text).map_or_else(|| text.contains("range"), |(code, _)| code == 416)
+/// Returns whether a read may have failed because its range lies outside the object. The library has no
+/// public type for that error of a directory, so this includes every error that no request has caused.
+pub(super) fn may_be_bad_range(error: &object_store::Error) -> bool {
+    match find::<RetryError>(error) {
+        Some(request) => request.status().is_some_and(|status| status == 416),
+        None => find::<HttpError>(error).is_none() && absence(error).is_none(),
+    }
 }
 
-/// Returns whether a message reports a concurrent operation on the same object. Other causes of
-/// status 409, such as an immutable blob, are permanent.
-pub(super) fn is_conflict(text: &str) -> bool {
-    matches!(
-        xml_element(text, "Code"),
-        Some("OperationAborted" | "ConditionalRequestConflict")
-    )
+/// Returns whether an error is temporary, although the library does not repeat the request.
+pub(super) fn is_worth_repeating(error: &object_store::Error) -> bool {
+    response(error).is_some_and(|response| response.is_worth_repeating())
 }
 
-/// Returns the cause, and whether it is transient.
-fn describe(text: &str, root: &str, root_kind: Option<io::ErrorKind>) -> (String, bool) {
-    // The library omits a URL that contains a credential.
-    let request = text.split(STATUS_MARKER).next().unwrap_or(text);
-    let mut urls = request.split_whitespace().flat_map(Url::parse);
-    let url = urls.find(|url| url.scheme().starts_with("http"));
+impl<'a> Response<'a> {
+    fn of(request: &'a RetryError) -> Option<Self> {
+        let status = request.status()?;
+        Some(Self {
+            status: status.as_u16(),
+            reason: status.to_string(),
+            body: request.body().unwrap_or_default(),
+        })
+    }
+
+    fn has_code(&self, codes: &[&str]) -> bool {
+        xml_element(self.body, "Code").is_some_and(|code| codes.contains(&code))
+    }
+
+    fn is_worth_repeating(&self) -> bool {
+        let is_foreign = self.status == 404 && xml_element(self.body, "Code").is_none();
+        is_foreign || self.has_code(&TEMPORARY_CODES)
+    }
+
+    fn is_transient(&self) -> bool {
+        match self.status {
+            // The server lacks the operation or the HTTP version, or it is full.
+            501 | 505 | 507 => false,
+            // S3 can report an error in the body of a response with status 200.
+            200 | 408 | 429 | 499.. => true,
+            _ => self.is_worth_repeating(),
+        }
+    }
+
+    fn describe(&self, server: &str) -> String {
+        let reason = match self.status {
+            200 => "with an error",
+            _ => &self.reason,
+        };
+        let details = ["Code", "Message"].map(|tag| xml_element(self.body, tag));
+        let parts = Vec::from_iter(std::iter::once(reason).chain(details.into_iter().flatten()));
+        format!("{server} responded {}", parts.join(": "))
+    }
+}
+
+/// Returns the cause of a failed HTTP request, and whether it is transient.
+fn describe_request(request: &RetryError) -> (String, bool) {
+    // The message begins with "Error performing GET URL". The library omits a URL that contains a credential.
+    let text = request.to_string();
+    let url = text.split(' ').nth(3).and_then(|url| Url::parse(url).ok());
+    let response = Response::of(request);
     let host = url.as_ref().and_then(Url::host_str);
     if host.is_some_and(|host| METADATA_HOSTS.contains(&host)) {
         let cause = "no credentials are configured in the environment of this node, and the \
                      instance metadata service supplied none";
-        let is_transient = status(text).is_some_and(|(code, _)| matches!(code, 408 | 429 | 500..));
+        let is_transient = response.is_some_and(|one| matches!(one.status, 408 | 429 | 500..));
         return (cause.to_owned(), is_transient);
     }
     let origin = url.as_ref().map(|url| url.origin().ascii_serialization());
     let server = origin.as_deref().unwrap_or("the server");
-    if text.contains("redirect without LOCATION") {
-        let cause = format!("{server} has no such bucket in this region; set AWS_REGION");
-        return (cause, false);
-    }
-    let (reason, is_transient) = match status(text) {
-        Some((400, reason)) => (
-            reason,
-            xml_element(text, "Code").is_some_and(|code| TEMPORARY_CODES.contains(&code)),
+    match (response, find::<HttpError>(request)) {
+        (Some(response), _) => (response.describe(server), response.is_transient()),
+        (None, Some(error)) => (
+            format!("no response from {server}: {}", root(request)),
+            error.kind() != HttpErrorKind::InvalidRequest,
         ),
-        Some((409, reason)) => (reason, is_conflict(text)),
-        Some((code, reason)) => (reason, matches!(code, 408 | 429 | 500 | 502..=504)),
-        None if text.contains(LATE_ERROR_MARKER) => ("with an error", true),
-        None if origin.is_some() => return (format!("no response from {server}: {root}"), true),
-        None => return (root.to_owned(), !root_kind.is_some_and(needs_operator)),
-    };
-    let details = ["Code", "Message"]
-        .into_iter()
-        .filter_map(|tag| xml_element(text, tag));
-    let parts: Vec<&str> = std::iter::once(reason).chain(details).collect();
-    let cause = format!("{server} responded {}", parts.join(": "));
-    (cause, is_transient)
+        // Only a redirect without a location has neither a status nor a cause.
+        (None, None) => (
+            format!("{server} has no such bucket in this region; set AWS_REGION"),
+            false,
+        ),
+    }
+}
+
+/// Returns whether an error without a failed HTTP request lasts until an operator acts.
+fn is_permanent(error: &object_store::Error) -> bool {
+    use object_store::Error::{PermissionDenied, Precondition, Unauthenticated};
+    if let Some(error) = find::<io::Error>(error) {
+        return needs_operator(error.kind());
+    }
+    // Google and Azure delete in batches, with a status for each object. For Azure, the library offers
+    // that status only at the very end of its message.
+    let cause = root(error).to_string();
+    let statuses = ["(code: 401)", "(code: 403)", "(code: 409)", "(code: 412)"];
+    matches!(
+        error,
+        PermissionDenied { .. } | Unauthenticated { .. } | Precondition { .. }
+    ) || statuses.iter().any(|status| cause.ends_with(status))
+}
+
+fn response(error: &object_store::Error) -> Option<Response<'_>> {
+    Response::of(find(error)?)
+}
+
+/// Returns the first error of type `T` among `error` and its causes.
+fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    let mut chain = std::iter::successors(Some(error), |&one| one.source());
+    chain.find_map(<dyn Error>::downcast_ref::<T>)
+}
+
+fn root<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    error.source().map_or(error, root)
 }
 
 fn needs_operator(kind: io::ErrorKind) -> bool {
@@ -115,12 +220,6 @@ fn needs_operator(kind: io::ErrorKind) -> bool {
             | NotADirectory
             | IsADirectory
     )
-}
-
-/// Returns the HTTP status in a message, as a number and as text such as `403 Forbidden`.
-fn status(text: &str) -> Option<(u16, &str)> {
-    let reason = text.split_once(STATUS_MARKER)?.1.split(':').next()?;
-    Some((reason.get(..3)?.parse().ok()?, reason))
 }
 
 fn xml_element<'a>(text: &'a str, tag: &str) -> Option<&'a str> {
@@ -145,74 +244,51 @@ pub(super) fn redact(text: &str, secrets: &[String]) -> String {
 mod tests {
     use super::*;
 
-    fn response(status: &str, body: &str) -> StoreError {
-        let url = "http://user:hunter2@127.0.0.1:9/b/k?sig=hunter2";
-        failed(url, &format!("non-2xx status code: {status}: {body}"))
-    }
-
-    fn failed(url: &str, response: &str) -> StoreError {
-        let source = format!("Error performing PUT {url} in 1ms - Server returned {response}");
-        let error = object_store::Error::Generic {
-            store: "S3",
-            source: source.into(),
-        };
-        classify(&error, &["AKIAEXAMPLE".to_owned()])
+    fn response<'a>(reason: &str, body: &'a str) -> Response<'a> {
+        Response {
+            status: reason[..3].parse().unwrap(),
+            reason: reason.to_owned(),
+            body,
+        }
     }
 
     #[test]
     fn cause_has_the_server_and_its_message_but_no_secret() {
         let body = "<Error><Code>InvalidAccessKeyId</Code><Message>AKIAEXAMPLE is \x1b unknown\
                     </Message><CanonicalRequest>x-amz-security-token:hunter2</CanonicalRequest>";
-        let cause =
-            "http://127.0.0.1:9 responded 403 Forbidden: InvalidAccessKeyId: *** is unknown";
+        let cause = response("403 Forbidden", body).describe("http://127.0.0.1:9");
         assert_eq!(
-            response("403 Forbidden", body),
-            StoreError::Refused(cause.into())
-        );
-    }
-
-    #[test]
-    fn response_is_understood_without_its_url_or_its_status() {
-        let body = "<Code>Failed</Code><Detail>hunter2</Detail>";
-        assert_eq!(
-            failed(
-                "REDACTED",
-                &format!("non-2xx status code: 403 Forbidden: {body}")
-            ),
-            StoreError::Refused("the server responded 403 Forbidden: Failed".into())
+            redact(&cause, &["AKIAEXAMPLE".to_owned()]),
+            "http://127.0.0.1:9 responded 403 Forbidden: InvalidAccessKeyId: *** is unknown"
         );
         assert_eq!(
-            failed("http://127.0.0.1:9/b/k", &format!("error response: {body}")),
-            StoreError::Unavailable("http://127.0.0.1:9 responded with an error: Failed".into())
+            response("200 OK", "<Code>Failed</Code>").describe("the server"),
+            "the server responded with an error: Failed"
         );
     }
 
     #[test]
     fn only_failures_that_may_pass_are_transient() {
-        let is_transient = |error| matches!(error, StoreError::Unavailable(_));
-        assert!(is_transient(response("503 Service Unavailable", "")));
-        assert!(is_transient(response("429 Too Many Requests", "")));
-        let throttled = "non-2xx status code: 429 Too Many Requests: ";
-        assert!(is_transient(failed(
-            &format!("http://{}/", METADATA_HOSTS[0]),
-            throttled
-        )));
-        assert!(is_transient(response(
-            "409 Conflict",
-            "<Code>OperationAborted</Code>"
-        )));
-        assert!(!is_transient(response(
-            "409 Conflict",
-            "<Code>BlobArchived</Code>"
-        )));
-        let stalled = "<Code>RequestTimeout</Code>";
-        assert!(is_transient(response("400 Bad Request", stalled)));
-        assert!(!is_transient(response("400 Bad Request", "")));
-        assert!(!is_transient(response("507 Insufficient Storage", "")));
+        for (reason, body, is_transient) in [
+            ("200 OK", "<Code>InternalError</Code>", true),
+            ("400 Bad Request", "<Code>RequestTimeout</Code>", true),
+            ("400 Bad Request", "", false),
+            ("404 Not Found", "<html>", true),
+            ("404 Not Found", "<Code>NoSuchUpload</Code>", true),
+            ("404 Not Found", "<Code>NoSuchBucket</Code>", false),
+            ("409 Conflict", "<Code>OperationAborted</Code>", true),
+            ("409 Conflict", "<Code>BlobArchived</Code>", false),
+            ("429 Too Many Requests", "", true),
+            ("503 Service Unavailable", "", true),
+            ("507 Insufficient Storage", "", false),
+        ] {
+            let found = response(reason, body).is_transient();
+            assert_eq!(found, is_transient, "{reason} {body}");
+        }
         let full = object_store::Error::Generic {
             store: "LocalFileSystem",
             source: io::Error::from(io::ErrorKind::StorageFull).into(),
         };
-        assert!(!is_transient(classify(&full, &[])));
+        assert!(matches!(classify(&full, &[]), StoreError::Refused(_)));
     }
 }

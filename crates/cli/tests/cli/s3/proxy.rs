@@ -123,7 +123,7 @@ fn serve(mut client: &TcpStream, port: u16, shared: &Shared) -> io::Result<()> {
 }
 
 /// Returns the lines of the request's head, and its body.
-fn read_request(client: &TcpStream) -> io::Result<(Vec<String>, Vec<u8>)> {
+pub(crate) fn read_request(client: &TcpStream) -> io::Result<(Vec<String>, Vec<u8>)> {
     let mut reader = BufReader::new(client);
     let lines = reader.by_ref().lines();
     let head = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
