@@ -17,6 +17,7 @@
 pub(crate) mod base;
 mod comparison;
 mod eventual;
+mod leases;
 mod strong;
 pub(crate) mod upload;
 
@@ -79,6 +80,10 @@ pub(crate) async fn read(
     base.tracking.is_worth_storing = false;
     base.share = source.assigned().id();
     let supports = |feature| (source.cluster()).is_some_and(|one| one.node().supports(feature));
+    // This node may not have the view in which an earlier backup has found the feature.
+    let keeps_leases = source.cluster().is_none()
+        || supports(Feature::LeaseBackups)
+        || (base.tracking.known.values()).any(|one| one.covers_leases && one.has_position());
     let mut reader = Reader {
         store,
         plan,
@@ -86,6 +91,7 @@ pub(crate) async fn read(
         layers: &layers,
         sink,
         reads_changes: supports(Feature::IncrementalBackups),
+        keeps_leases,
         spare_base: (base.tracking.known.is_empty()).then(|| Base::of_all(store, &layers)),
         index: base,
         found: Vec::new(),
@@ -135,6 +141,8 @@ struct Reader<'a, S, K> {
     sink: &'a mut K,
     /// Whether all nodes can report their changes, and can read the resulting format.
     reads_changes: bool,
+    /// Whether all nodes can report their leases. Otherwise leased keys are omitted too.
+    keeps_leases: bool,
     /// The new part index. Its counts lack the bytes of large values until the end.
     index: PartIndex,
     /// The large values of the keys that have been read.
@@ -208,6 +216,7 @@ impl<'a, S: Store, K: Sink> Reader<'a, S, K> {
             self.index.tracking.is_worth_storing = true;
             return Ok(());
         }
+        self.drop_leases().await?;
         self.begin_scan(None);
         self.end_scan().await
     }

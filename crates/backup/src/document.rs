@@ -4,7 +4,7 @@
 //! ```text
 //! formats 1 and 2   CHECKSUM " ringwood-backup " FORMAT "\n" JSON
 //! format 3          CHECKSUM " ringwood-backup 3\n" KEY-ID "\n" sealed JSON
-//! formats 4 to 7    CHECKSUM " ringwood-backup " FORMAT "\n" [KEY-ID] "\n" JSON, sealed if there is a key
+//! formats 4 to 8    CHECKSUM " ringwood-backup " FORMAT "\n" [KEY-ID] "\n" JSON, sealed if there is a key
 //! ```
 //! `CHECKSUM` is the XXH3-128 of all bytes after it, as 32 hexadecimal digits. Every format keeps
 //! this first line, so a reader can tell a corrupt document from a newer one, and from one whose
@@ -21,8 +21,11 @@ use crate::error::{Error, Result};
 use crate::layout::{self, checksum};
 
 /// The newest version of the backup format that this build reads. Only a document that refers to
-/// recovery points, or to layers that were written without a comparison with their base, has it.
-pub const FORMAT: u32 = 7;
+/// leases has it.
+pub const FORMAT: u32 = 8;
+/// The format of any other document that refers to recovery points, or to layers that were written
+/// without a comparison with their base.
+const POINTS_FORMAT: u32 = 7;
 /// The format of any other document that refers to annotated heads.
 const ANNOTATED_HEADS_FORMAT: u32 = 6;
 /// The format of any other document that refers to streams or later kinds of collections.
@@ -47,6 +50,11 @@ const JSON_LEN_MAX: u64 = 1 << 30;
 pub(crate) trait Document: Serialize {
     /// Whether this is a document of a recovery point. These are numerous, so they are compressed.
     const IS_OF_POINT: bool = false;
+
+    /// Returns whether the document refers to segments with leases or leased keys.
+    fn has_leases(&self) -> bool {
+        false
+    }
 
     /// Returns whether a release without format 7 would misread the document, or prune its objects.
     fn needs_format_7(&self) -> bool {
@@ -79,7 +87,8 @@ pub(crate) fn encode<D: Document>(document: &D, cipher: Cipher<'_>, stem: &str) 
     let with_key_line =
         |format: u32| format!("{MAGIC}{format}\n{}\n", cipher.key_id().unwrap_or_default());
     let head = match (cipher.key_id(), document.has_collections()) {
-        _ if document.needs_format_7() => with_key_line(FORMAT),
+        _ if document.has_leases() => with_key_line(FORMAT),
+        _ if document.needs_format_7() => with_key_line(POINTS_FORMAT),
         _ if document.has_annotated_heads() => with_key_line(ANNOTATED_HEADS_FORMAT),
         _ if document.has_extended_kinds() => with_key_line(EXTENDED_KINDS_FORMAT),
         _ if document.has_large_values() => with_key_line(LARGE_VALUES_FORMAT),
@@ -193,8 +202,8 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 8\n\xff\x00";
+        let checked = b" ringwood-backup 9\n\xff\x00";
         let error = decode(&[checksum(checked).as_bytes(), checked].concat()).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 8, .. }));
+        assert!(matches!(error, Error::NewerFormat { found: 9, .. }));
     }
 }

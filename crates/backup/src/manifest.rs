@@ -142,6 +142,9 @@ pub struct Manifest {
     /// Whether any part index has format 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_blind_layers: bool,
+    /// Whether any part index has format 8, because its layers may have leases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_leases: bool,
     /// The recovery point, if the manifest describes one. `parts` are then those of its base.
     #[serde(skip)]
     pub(crate) point: Loaded,
@@ -170,9 +173,16 @@ pub struct Origin {
     /// A revision that no client of etcd's protocol had reached, by the id of each namespace that keeps versions.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub etcd_revisions: BTreeMap<u32, u64>,
+    /// The highest generation that the cluster had used, also in namespaces that the backup lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub highest_generation: Option<u16>,
 }
 
 impl Document for Manifest {
+    fn has_leases(&self) -> bool {
+        self.has_leases
+    }
+
     fn needs_format_7(&self) -> bool {
         self.has_blind_layers
     }
@@ -282,6 +292,14 @@ impl NamespaceEntry {
 }
 
 impl Manifest {
+    /// Returns the highest generation that the source is known to have used under any name.
+    #[must_use]
+    pub fn highest_generation(&self) -> Generation {
+        let stored = self.namespaces.iter().filter_map(|one| one.generation);
+        let highest = stored.chain(self.origin.highest_generation).max();
+        highest.map_or(Generation::FIRST, Generation::new)
+    }
+
     /// Reads the part index of a partition. That of a point includes the layers of its runs.
     pub(crate) async fn part(
         &self,
@@ -331,6 +349,12 @@ pub(crate) struct PartIndex {
     /// Those of them that may contain hashes or sets with annotated heads.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) annotated_heads: BTreeSet<u32>,
+    /// The ids of the namespaces that may have live leases in the layers.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) leases: BTreeSet<u32>,
+    /// Whether any layer may have a lease or a leased key, even a deleted one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_leases: bool,
     /// The live large values, by the upload id in their manifests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) large: BTreeMap<String, LargeValue>,
@@ -343,6 +367,10 @@ pub(crate) struct PartIndex {
 }
 
 impl Document for PartIndex {
+    fn has_leases(&self) -> bool {
+        self.has_leases
+    }
+
     fn needs_format_7(&self) -> bool {
         self.tracking.needs_format_7()
     }

@@ -6,14 +6,16 @@
 //! # Format
 //! ```text
 //! segment      zstd frame of key entries | zstd frame of value lists
-//! key entry    length u32 | namespace u32 | key bytes | flags u8, [fingerprint u128] | [row key bytes]
+//! key entry    length u32 | namespace u32 | key bytes | flags u8, [fingerprint u128]
+//!              | [lease id u64 | revision varint] | [row key bytes]
 //! value list   length u32 | count u32 | … (flag, [expiry varint] | content type text | value bytes)
 //!              | [type u8]
 //! ```
 //! The field encoding is that of the peer protocol. A key entry without a fingerprint deletes the
 //! key from older layers. Each other entry has one value list, and the fingerprint is the XXH3-128
 //! of that list without its length. Flag 1 announces the fingerprint. Flag 2 needs format 7, and
-//! deletes all rows that the key has in older layers.
+//! deletes all rows that the key has in older layers. Flag 4 needs format 8, and announces the key's
+//! lease and the revision that created the key. The fingerprint then covers both, after the list.
 //!
 //! The last field of each line occurs only in a collection. Its head is an entry with a type, and
 //! each of its rows follows as an entry with a row key.
@@ -21,6 +23,8 @@
 //! A large value appears as its manifest, with the content type that marks one. See `large`.
 //!
 //! In an encrypted backup, each of the two frames is sealed separately.
+
+mod lease;
 
 use std::io::{self, Read, Write};
 
@@ -39,12 +43,15 @@ use crate::manifest::SegmentRef;
 use crate::manifest::tracking::Hex;
 use crate::store::{self, Store};
 
+pub(crate) use lease::Attachment;
+
 /// A segment ends once its uncompressed entries reach this size. This bounds memory use.
 pub(crate) const SEGMENT_LEN: usize = 8 << 20;
 /// The number of bytes of its last key that the description of a segment has.
 const LAST_KEY_LEN: usize = 64;
 const HAS_VALUES: u8 = 1;
 const DROPS_ROWS: u8 = 2;
+const HAS_LEASE: u8 = 4;
 /// The fastest regular level. A backup shares its CPU with client requests.
 pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// The limit on the length of an entry, well above the largest value.
@@ -88,6 +95,7 @@ pub(crate) struct Value {
 /// The encoded values of a key, with their fingerprint.
 pub(crate) struct ValueList {
     encoded: Vec<u8>,
+    lease: Option<Attachment>,
     pub(crate) fingerprint: u128,
     /// The size of the values themselves.
     pub(crate) bytes: u64,
@@ -103,11 +111,13 @@ impl ValueList {
         )
     }
 
-    /// Encodes the value or the head of a key of a strong namespace, without its revisions.
+    /// Encodes the value or the head of a key of a strong namespace, with its lease.
     pub(crate) fn of_strong(record: &ringwood_strong::model::Record) -> Self {
         let content_type = record.content_type.as_deref();
         let value = (record.expires_at, content_type, &*record.value);
+        let created = record.created;
         Self::encode([value].into_iter(), record.collection.map(|one| one.kind))
+            .attached(record.lease.map(|id| Attachment { id, created }))
     }
 
     /// Encodes a row of a collection.
@@ -121,9 +131,16 @@ impl ValueList {
         let values = values.map(|one| (one.expires_at, Some(&*one.content_type), &*one.data));
         let list = record
             .fingerprint
-            .map(|_| Self::encode(values, record.kind));
+            .map(|_| Self::encode(values, record.kind).attached(record.lease));
         debug_assert_eq!(list.as_ref().map(|one| one.fingerprint), record.fingerprint);
         list
+    }
+
+    fn attached(mut self, lease: Option<Attachment>) -> Self {
+        if let Some(lease) = lease {
+            self.fingerprint = xxh3_128(&[&self.encoded[..], &lease.to_vec()].concat());
+        }
+        Self { lease, ..self }
     }
 
     fn encode<'a>(
@@ -144,6 +161,7 @@ impl ValueList {
             fingerprint: xxh3_128(&encoded),
             bytes,
             encoded,
+            lease: None,
         }
     }
 }
@@ -160,6 +178,7 @@ pub(crate) struct Record {
     pub(crate) kind: Option<Kind>,
     /// Whether the record deletes all rows that its key has in older layers.
     pub(crate) drops_rows: bool,
+    pub(crate) lease: Option<Attachment>,
 }
 
 impl Record {
@@ -217,8 +236,11 @@ impl SegmentWriter {
         let mut entry = Writer::new();
         entry.u32(key.namespace);
         entry.bytes(&key.key);
-        entry.u8(values.map_or(0, |_| HAS_VALUES) | if drops_rows { DROPS_ROWS } else { 0 });
+        let lease = values.and_then(|list| list.lease);
+        let flags = values.map_or(0, |_| HAS_VALUES) | lease.map_or(0, |_| HAS_LEASE);
+        entry.u8(flags | if drops_rows { DROPS_ROWS } else { 0 });
         values.inspect(|list| list.fingerprint.write(&mut entry));
+        lease.inspect(|lease| lease.write(&mut entry));
         key.row.as_ref().inspect(|row| entry.bytes(row));
         self.encoded_len += write_entry(&mut self.keys, &entry.into_vec());
         if let Some(list) = values {
@@ -430,10 +452,14 @@ pub(crate) fn decode_key(entry: &Bytes) -> Option<Record> {
     let mut key = Key::new(from.u32()?, entry.slice_ref(from.bytes()?));
     let flags = from
         .u8()
-        .filter(|&flags| flags <= HAS_VALUES | DROPS_ROWS)?;
+        .filter(|&flags| flags <= HAS_VALUES | DROPS_ROWS | HAS_LEASE)?;
     let fingerprint = match flags & HAS_VALUES {
         0 => None,
         _ => Some(Encoded::read(&mut from)?),
+    };
+    let lease = match flags & HAS_LEASE {
+        0 => None,
+        _ => Some(Attachment::read(&mut from)?),
     };
     let drops_rows = flags & DROPS_ROWS != 0;
     if !from.is_empty() && !drops_rows {
@@ -445,6 +471,7 @@ pub(crate) fn decode_key(entry: &Bytes) -> Option<Record> {
         values: Vec::new(),
         kind: None,
         drops_rows,
+        lease,
     })
 }
 

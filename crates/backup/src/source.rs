@@ -1,5 +1,6 @@
 //! The interface to the data that is backed up, and its implementation for a running cluster.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use ringwood_node::large::Manifest as ValueManifest;
 use ringwood_node::{Namespace, NodeError, Page, PageEntry, Reply, Scan};
 use ringwood_protocol::quorum::Level;
-use ringwood_strong::model::{Item, RowPage};
+use ringwood_strong::model::{Item, LeaseId, RowPage, SavedLease};
 use ringwood_types::PartitionId;
 
 use crate::cuts::Share;
@@ -67,6 +68,19 @@ pub trait Source: Sync {
         item: &Item,
         after: Option<Bytes>,
     ) -> impl Future<Output = Result<RowPage>> + Send;
+
+    /// Returns the leases of a strong namespace as of `cut`. Those of a running cluster are read from its
+    /// [replicas](Self::cluster) instead.
+    ///
+    /// # Errors
+    /// Fails if the leases cannot be read.
+    fn saved_leases(
+        &self,
+        _namespace: &Namespace,
+        _cut: &Self::Cut,
+    ) -> Result<BTreeMap<LeaseId, SavedLease>> {
+        Ok(BTreeMap::new())
+    }
 
     /// Returns a verified chunk of the large value of `key`, or `None` if the chunk does not exist.
     fn read_chunk(

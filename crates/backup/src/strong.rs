@@ -1,7 +1,9 @@
 //! Writes restored keys to a strong namespace. `bulk` is the short path for large shards, and `read` has
-//! the other direction. `log` finds the keys that an incremental backup must read.
+//! the other direction. `log` finds the keys that an incremental backup must read, and `leases` restores
+//! the leases.
 
 pub(crate) mod bulk;
+pub(crate) mod leases;
 pub(crate) mod log;
 pub(crate) mod read;
 
@@ -21,11 +23,10 @@ use crate::segment::Record;
 /// A record of more bytes is written alone, so that no batch exceeds the size of a transaction.
 const BATCHED_LEN_MAX: u64 = 1 << 20;
 
-/// Returns whether a key belongs in a backup. A leased key does not, because the lease that would
-/// delete it is not restored. Neither does a collection that a restore has not finished.
+/// Returns whether a key belongs in a backup. A collection that a restore has not finished does not.
 pub(crate) fn is_kept(item: &Item) -> bool {
     let record = &item.record;
-    record.lease.is_none() && !(record.collection.is_some() && record.value.is_empty())
+    record.collection.is_none() || !record.value.is_empty()
 }
 
 /// Writes the records of a backup to a strong namespace, in their order.
@@ -142,8 +143,8 @@ fn writing(namespace: &Namespace) -> String {
     format!("write to the strong namespace {:?}", namespace.name())
 }
 
-/// Sends `puts` as one request, and removes those that succeed. They are either plain puts, or
-/// programs for one shard.
+/// Sends `puts` as one request, and removes those that succeed. They are either plain puts,
+/// grants, or programs for one shard.
 async fn write_once(
     replicas: &impl Replicas,
     namespace: &Arc<Namespace>,
@@ -151,7 +152,7 @@ async fn write_once(
 ) -> Result<(), RequestError> {
     let batch = Request::Transact(Transaction {
         then: puts.clone(),
-        independent: matches!(puts.first(), Some(Operation::Put { .. })),
+        independent: !matches!(puts.first(), Some(Operation::Run { .. })),
         ..Transaction::default()
     });
     let results = match replicas
@@ -179,7 +180,7 @@ fn put(record: &Record) -> Option<Operation> {
         value: value.data.clone(),
         content_type: Some(value.content_type.clone()).filter(|text| !text.is_empty()),
         expiry: (value.expires_at).map_or(Expiry::Never, |time| Expiry::At { time }),
-        lease: None,
+        lease: record.lease.map(|one| one.id),
     };
     Some(Operation::Put { put })
 }

@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_control::region::RegionId;
+use ringwood_control::topology::staged_name;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::view::View;
@@ -221,6 +222,7 @@ impl Strong {
                     .keep_versions_seconds
                     .map(|seconds| seconds * 1000),
                 is_quota_reached: self.quotas.iter().any(is_full),
+                is_staged: namespace.name().ends_with(&staged_name("")),
                 drops: namespace.drops,
             };
             (namespace.id(), options)

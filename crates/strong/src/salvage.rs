@@ -10,7 +10,9 @@
 //! prepare entries were committed before it was appended.
 
 mod elements;
+mod leases;
 mod rewrite;
+mod rows;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -33,7 +35,9 @@ use crate::model::{Error, Item, KeyRange, Record, Revision, ShardId, Sharding};
 
 pub use elements::Elements;
 use elements::ShardElements;
+use leases::ShardLeases;
 pub(crate) use rewrite::Rewrite;
+use rows::{read_all, row_key};
 pub use sources::{Evidence, Sources};
 
 /// The keys of one namespace, in ascending order.
@@ -115,7 +119,7 @@ impl Salvage {
         Ok(salvage)
     }
 
-    /// Returns the rows of the collections among the keys.
+    /// Returns the rows of the collections among the keys, and the leases.
     #[must_use]
     pub fn elements(&self) -> Arc<Elements> {
         Arc::clone(&self.elements)
@@ -206,6 +210,7 @@ impl Replay {
                 slot: copy.slot,
                 deleted: Vec::new(),
                 changed: BTreeMap::new(),
+                leases: ShardLeases::new(revision(copy.last.index)),
             },
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
@@ -253,6 +258,15 @@ impl Replay {
                     table: Table::Elements,
                     from: start,
                 } => self.elements.delete(KeyRange { start, end: None }),
+                Effect::Truncate {
+                    table: table @ (Table::Leases | Table::LeaseCheckpoints),
+                    ..
+                } => self.elements.leases.clear(table),
+                Effect::Row {
+                    table: table @ (Table::Leases | Table::LeaseCheckpoints),
+                    key,
+                    value,
+                } => self.elements.leases.set(table, key, value),
                 Effect::Truncate { .. } | Effect::Undo { .. } | Effect::Replaced { .. } => {}
                 Effect::DropElements { id } => self.elements.delete(id.rows()),
                 Effect::Row {
@@ -376,17 +390,4 @@ fn committed_pieces(mut staged: BTreeMap<Bytes, Bytes>) -> Result<Vec<StagedPiec
         .filter(|(key, _)| *key < piece_key(count))
         .map(|(_, piece)| decode("staged write", &piece))
         .collect()
-}
-
-fn row_key(rows: &Iter) -> Bytes {
-    Bytes::copy_from_slice(&rows.key()[Table::PREFIX_LEN..])
-}
-
-fn read_all(mut rows: Iter) -> Result<BTreeMap<Bytes, Bytes>, Error> {
-    let mut all = BTreeMap::new();
-    while rows.valid() {
-        all.insert(row_key(&rows), Bytes::copy_from_slice(rows.value()));
-        rows.next().map_err(unreadable)?;
-    }
-    Ok(all)
 }

@@ -578,6 +578,8 @@ impl Shard {
         out: &mut Vec<Output>,
         call: impl FnOnce(&mut Server<'_>),
     ) {
+        let leases = &mut self.tenure.timers.leases;
+        leases.set_paused(context.is_staged, context.now.monotonic, context.last_index);
         let mut server = Server {
             turn: Turn {
                 shard: self.id,

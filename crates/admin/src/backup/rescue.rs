@@ -19,7 +19,7 @@ use ringwood_node::large::{Manifest as ValueManifest, chunk_key};
 use ringwood_node::{Copies, EtcdRevisions, Namespace, NodeError, Page, StoppedCluster};
 use ringwood_service::encryption::Keys;
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::{Item, RowPage, ShardId};
+use ringwood_strong::model::{Item, LeaseId, RowPage, SavedLease, ShardId};
 use ringwood_strong::salvage::{Elements, Salvage};
 use ringwood_types::PartitionId;
 
@@ -154,6 +154,8 @@ async fn run(
     let seen = revisions.map(|all| all.seen_in(namespaces.iter().map(|one| &**one)));
     let origin = Origin {
         etcd_revisions: seen.unwrap_or_default(),
+        highest_generation: (source.cluster.topology())
+            .map(|topology| topology.groups().highest_generation().get()),
         ..Origin::default()
     };
     source.cluster.close()?;
@@ -292,6 +294,14 @@ impl Source for Directories {
     ) -> Result<RowPage, Error> {
         let page = (cut.elements).page(cut.shards[&item.key], item, after.as_deref(), PAGE_LEN);
         page.map_err(|error| unreadable(namespace, &error.into()))
+    }
+
+    fn saved_leases(
+        &self,
+        namespace: &Namespace,
+        cut: &Self::Cut,
+    ) -> Result<BTreeMap<LeaseId, SavedLease>, Error> {
+        (cut.elements.leases()).map_err(|error| unreadable(namespace, &error.into()))
     }
 
     async fn read_chunk(

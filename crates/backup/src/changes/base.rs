@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_strong::model::{ShardId, Sharding};
+use ringwood_strong::model::{LeaseId, ShardId, Sharding};
 use ringwood_types::PartitionId;
 
 use crate::error::Result;
@@ -22,6 +22,8 @@ pub struct StoredEntry {
     pub row: Option<Bytes>,
     /// The values with their expiry times.
     pub values: Vec<(Bytes, Option<UnixMillis>)>,
+    /// The lease of the key.
+    pub lease: Option<LeaseId>,
 }
 
 /// Returns all entries that a backup has of one namespace, in order. The simulator checks them.
@@ -41,12 +43,16 @@ pub async fn stored_entries(
         let index = manifest.part(store, partition).await?;
         let start = Key::new(namespace, Bytes::new());
         let mut records = Base::of_namespace(store, &index.layers, start, Sections::All);
-        while let Some(Record { key, values, .. }) = records.next_through(None).await? {
+        while let Some(Record {
+            key, values, lease, ..
+        }) = records.next_through(None).await?
+        {
             let values = values.into_iter().map(|one| (one.data, one.expires_at));
             entries.push(StoredEntry {
                 key: key.key,
                 row: key.row,
                 values: values.collect(),
+                lease: lease.map(|one| one.id),
             });
         }
     }
@@ -103,7 +109,7 @@ impl<'a, S: Store> Base<'a, S> {
         self
     }
 
-    /// Returns the next record of the namespace, unless it follows `last`.
+    /// Returns the next key or row of the namespace, unless it follows `last`. Leases are skipped.
     pub(super) async fn next_through(&mut self, last: Option<&Key>) -> Result<Option<Record>> {
         loop {
             if self.head.is_none() {
@@ -119,7 +125,7 @@ impl<'a, S: Store> Base<'a, S> {
             let is_skipped = (self.skipped.as_ref()).is_some_and(|(sharding, shards)| {
                 shards.contains(&sharding.of_key(&record.key.key))
             });
-            if record.key >= self.start && !is_skipped {
+            if record.key >= self.start && !is_skipped && !record.key.is_of_lease() {
                 return Ok(Some(record));
             }
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ringwood_control::topology::Generation;
 use ringwood_node::Namespace;
 use ringwood_redis::collection::{Shape, is_annotated};
-use ringwood_strong::model::{Item, ShardId};
+use ringwood_strong::model::{Collection, Item, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::comparison::{Slice, Suspects};
@@ -26,7 +26,7 @@ use crate::source::Source;
 use crate::store::Store;
 use crate::strong::is_kept;
 use crate::strong::log::{self, ChangedKey, ShardChanges};
-use crate::strong::read::{CollectionPins, CutCursor};
+use crate::strong::read::{CollectionPins, CutCursor, read_leases};
 
 /// The shards whose changes are known, and the changed keys that have been read but not written.
 #[derive(Default)]
@@ -55,9 +55,15 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
             return Box::pin(self.read_shards(replicas, namespace, &pins)).await;
         }
         self.begin_scan(source.cluster().map(|_| ScanReason::NotUpgraded));
+        self.drop_leases().await?;
         let (mut cursor, mut has_more) = (None, is_assigned);
         while has_more {
+            let is_first = cursor.is_none();
             let page = source.read_cut(namespace, cursor).await?;
+            if is_first {
+                let leases = source.saved_leases(namespace, &page.cut)?;
+                self.add_saved_leases(leases).await?;
+            }
             self.index.generations.insert(id, page.generation.get());
             for item in &page.items {
                 self.scan_item(source, namespace, &page.cut, item).await?;
@@ -74,8 +80,8 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         namespace: &Arc<Namespace>,
     ) -> Result<Vec<Pin>> {
         let known = &self.current.known.shards;
-        if self.due_slice(replicas).is_none() && log::is_unchanged(replicas, namespace, known).await
-        {
+        let needs_snapshots = self.due_slice(replicas).is_some() || self.base_omits_leases();
+        if !needs_snapshots && log::is_unchanged(replicas, namespace, known).await {
             return Ok(self.current.known.shards.iter().map(|one| one.0).collect());
         }
         crate::strong::read::take_shared_cut(replicas, self.current.id).await
@@ -87,14 +93,23 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         namespace: &Arc<Namespace>,
         pins: &[Pin],
     ) -> Result<()> {
+        // The logs do not list the leased keys that the base has omitted.
+        let lacks_keys =
+            self.base_omits_leases() && !read_leases(replicas, namespace, pins).await?.is_empty();
+        if lacks_keys {
+            self.current.known.forget_position();
+        }
         let known = self.current.known.shards.clone();
         let stamp = xxh3_64(format!("{} {}", self.plan.id, self.plan.started_at).as_bytes());
-        let sorted = log::sort_shards(replicas, namespace, &known, pins, stamp).await?;
+        let mut sorted = log::sort_shards(replicas, namespace, &known, pins, stamp).await?;
+        if lacks_keys {
+            sorted.reason = Some(ScanReason::LeasesOmitted);
+        }
         let generations = (pins.iter()).map(|pin| Generation::of_index(pin.revision().get()));
         if let Some(highest) = generations.max() {
             (self.index.generations).insert(self.current.id, highest.get());
         }
-        self.index.tracking.is_worth_storing |= sorted.stamps != known;
+        self.index.tracking.is_worth_storing |= sorted.stamps != known || self.base_omits_leases();
         let mut followed = Followed {
             shards: sorted.followed,
             ..Followed::default()
@@ -112,6 +127,13 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
             followed.suspects = Box::pin(compare).await?;
         }
         self.current.known.shards = sorted.stamps;
+        self.current.known.covers_leases = self.keeps_leases;
+        let is_scan = followed.shards.is_empty() || sorted.reason.is_some();
+        if is_scan {
+            Box::pin(self.scan_leases(replicas, namespace, pins)).await?;
+        } else {
+            Box::pin(self.add_changed_leases(replicas, namespace, &followed.shards)).await?;
+        }
         self.add_suspects(&mut followed, replicas, namespace);
         let is_changed = followed.shards.iter().any(|one| !one.keys.is_empty());
         let mut cursor = Some(CutCursor::new(&sorted.scanned, &Bytes::new()));
@@ -124,7 +146,7 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
             cursor = page.cursor;
         }
         (self.add_changes(replicas, namespace, &mut followed, None)).await?;
-        if followed.shards.is_empty() || sorted.reason.is_some() {
+        if is_scan {
             self.end_scan().await?;
         }
         if !followed.shards.is_empty() && (is_changed || sorted.reason.is_some()) {
@@ -237,12 +259,12 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         let has_head = entry.values.is_some();
         entry.drops_rows = had_collections && (rows.is_none() || !has_head);
         self.add_changed(entry).await?;
-        match rows {
+        match rows.zip(item.record.collection) {
             _ if !has_head => {}
-            Some(rows) => {
+            Some((rows, Collection { id, .. })) => {
                 let mut unread = &rows[..];
                 while !unread.is_empty() {
-                    let read = log::read_rows(replicas, namespace, shard.pin, &item, &mut unread);
+                    let read = log::read_rows(replicas, namespace, shard.pin, id, &mut unread);
                     for (row, value) in read.await? {
                         let entry = self.row_entry(&item, row, value.as_deref());
                         self.add_changed(entry).await?;
@@ -311,10 +333,12 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         let mut entry = Entry::new(Key::new(id, item.key.clone()), None);
         self.note_shape(&item.key, Some(item));
         let stored = (record.content_type.as_deref(), &*record.value);
-        if !is_kept(item) || !keeps(source, namespace, &item.key, stored, &mut entry.large)? {
+        let is_omitted = !is_kept(item) || record.lease.is_some() && !self.keeps_leases;
+        if is_omitted || !keeps(source, namespace, &item.key, stored, &mut entry.large)? {
             return Ok(entry);
         }
         entry.values = Some(ValueList::of_strong(record));
+        self.index.has_leases |= record.lease.is_some();
         if let Some(collection) = record.collection {
             self.index.collections.insert(id);
             if collection.kind >= Shape::Stream.kind() {

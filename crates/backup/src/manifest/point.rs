@@ -81,10 +81,18 @@ pub(crate) struct Summary {
 
 impl Document for Record {
     const IS_OF_POINT: bool = true;
+
+    fn has_leases(&self) -> bool {
+        self.manifest.has_leases
+    }
 }
 
 impl Document for Run {
     const IS_OF_POINT: bool = true;
+
+    fn has_leases(&self) -> bool {
+        self.parts.values().any(|part| part.index.has_leases)
+    }
 }
 
 impl Document for Summary {

@@ -97,6 +97,9 @@ pub(crate) struct Known {
     /// The hashes of the chunked strings that are stored as rows. A short one is stored as a value.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) chunked: BTreeSet<u64>,
+    /// Whether the layers have all leases and leased keys of `shards`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) covers_leases: bool,
     /// The hashes of the collections that were left out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) omitted: BTreeSet<u64>,
@@ -198,6 +201,8 @@ pub enum ScanReason {
     TooManyChanges,
     /// An object of the base is missing or corrupt.
     DamagedBase,
+    /// The base has omitted the leases, because some nodes ran an earlier release.
+    LeasesOmitted,
     /// A reason that only a later release knows.
     #[serde(other)]
     Other,
@@ -215,6 +220,7 @@ impl fmt::Display for ScanReason {
             Self::Cleared => "a shard was flushed or loaded",
             Self::TooManyChanges => "too many keys have changed",
             Self::DamagedBase => "the previous backup is damaged",
+            Self::LeasesOmitted => "the previous backup does not contain leases",
             Self::Other => "the changes were not known",
         })
     }

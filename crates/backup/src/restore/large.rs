@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use ringwood_node::large::{Manifest as ValueManifest, Sealed, Upload, UploadOptions};
 use ringwood_node::{Durability, Namespace, NodeError, Put, Ttl};
 use ringwood_strong::client::{Request, Response};
-use ringwood_strong::model::Expiry;
+use ringwood_strong::model::{Expiry, LeaseId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::writer::{STRICT, Writer};
@@ -38,6 +38,7 @@ pub(super) struct LargeWriter<'a, S, R> {
 struct Wanted<'a> {
     key: &'a Bytes,
     value: &'a Value,
+    lease: Option<LeaseId>,
     manifest: ValueManifest,
     stored: &'a LargeValue,
 }
@@ -60,6 +61,7 @@ impl<S: Store, R: Replicas> LargeWriter<'_, S, R> {
             let wanted = Wanted {
                 key,
                 value,
+                lease: record.lease.map(|one| one.id),
                 manifest,
                 stored,
             };
@@ -84,7 +86,7 @@ impl<S: Store, R: Replicas> LargeWriter<'_, S, R> {
         let sealed = self.upload(wanted).await?;
         // Reads show two copies of one manifest once, so repeat the put before the whole upload.
         let mut backoff = Backoff::up_to(RETRIES_MAX);
-        while let Err(error) = self.commit(&sealed, wanted.value).await {
+        while let Err(error) = self.commit(&sealed, wanted).await {
             (backoff.after(self.replicas, self.failed(wanted, error))).await?;
         }
         Ok(())
@@ -169,13 +171,13 @@ impl<S: Store, R: Replicas> LargeWriter<'_, S, R> {
     }
 
     /// Puts the manifest under the key.
-    async fn commit(&self, sealed: &Sealed, value: &Value) -> Result<(), RequestError> {
+    async fn commit(&self, sealed: &Sealed, wanted: &Wanted<'_>) -> Result<(), RequestError> {
         if !self.namespace.policy().is_strong() {
             let put = sealed.put(STRICT, Some(Durability::Synced));
             return self.replicas.complete(put).await.map(drop);
         }
-        let expiry = (value.expires_at).map_or(Expiry::Never, |time| Expiry::At { time });
-        let request = Request::Transact(sealed.transaction(expiry, None));
+        let expiry = (wanted.value.expires_at).map_or(Expiry::Never, |time| Expiry::At { time });
+        let request = Request::Transact(sealed.transaction(expiry, wanted.lease));
         let response = self.replicas.strong(sealed.namespace(), request).await;
         match response.map_err(request_error)? {
             Response::Verdict(verdict) if verdict.succeeded() => Ok(()),

@@ -250,9 +250,11 @@ impl Packer {
     }
 }
 
-/// Returns whether a record becomes a single row of modest size. An expiry time needs a row in an index too.
+/// Returns whether a record becomes a single row of modest size. An expiry time or a lease needs a row in an
+/// index too.
 fn is_plain(record: &Record) -> bool {
     matches!(&record.values[..], [value] if value.expires_at.is_none())
+        && record.lease.is_none()
         && !record.is_of_collection()
         && !record.has_large_value()
         && record.bytes() <= BATCHED_LEN_MAX

@@ -53,10 +53,15 @@ impl ShardChanges {
         let is_same = item.record.created.max(id.revision) <= self.base
             && !self.moved.contains(&id)
             && !self.missed.contains(&item.key);
+        is_same.then(|| self.rows_of(id))
+    }
+
+    /// Returns the changed rows of the collection `id` in order.
+    pub(crate) fn rows_of(&self, id: CollectionId) -> Vec<Bytes> {
         let prefix = id.row_key(&[]);
         let following = self.elements.range(prefix.clone()..);
         let rows = following.take_while(|row_key| row_key.starts_with(&prefix));
-        is_same.then(|| rows.map(|row_key| row_key.slice(prefix.len()..)).collect())
+        rows.map(|row_key| row_key.slice(prefix.len()..)).collect()
     }
 }
 
@@ -126,6 +131,7 @@ async fn is_current(
         };
         changes.is_current
             && changes.keys.is_empty()
+            && changes.elements.is_empty()
             && !changes.has_unlisted
             && changes.holds.iter().any(is_own)
             && changes.through.get() <= pin.revision().get() + IDLE_ENTRIES_MAX
@@ -341,19 +347,18 @@ pub(crate) async fn read_keys(
     Ok(changed.into())
 }
 
-/// Reads the first of the `unread` rows of the collection `item`, and advances past them. A deleted row has
+/// Reads the first of the `unread` rows of the collection `id`, and advances past them. A deleted row has
 /// no value.
 pub(crate) async fn read_rows(
     replicas: &impl Replicas,
     namespace: &Arc<Namespace>,
     pin: Pin,
-    item: &Item,
+    id: CollectionId,
     unread: &mut &[Bytes],
 ) -> Result<Vec<(Bytes, Option<Bytes>)>> {
-    let collection = (item.record.collection).ok_or_else(|| unexpected_reply(namespace))?;
     let mut rows = batch(unread.iter(), BATCH_KEYS);
     let elements = PinnedRead::Elements {
-        id: collection.id,
+        id,
         rows: rows.clone(),
         len_max: u32::try_from(request_len(replicas)).unwrap_or(u32::MAX),
     };

@@ -16,7 +16,9 @@ use futures_util::future::join_all;
 use ringwood_control::topology::{Feature, Generation};
 use ringwood_node::{Namespace, Node, NodeError};
 use ringwood_strong::client::{Request, Response, ScanRequest};
-use ringwood_strong::model::{self, Item, KeyRange, PinnedRead, ReadMode, RowPage, Scan};
+use ringwood_strong::model::{
+    self, CollectionId, Item, KeyRange, PinnedRead, ReadMode, RowPage, Scan,
+};
 
 use super::request_error;
 use crate::cuts::{Cuts, Pin};
@@ -252,6 +254,39 @@ pub(crate) async fn read_rows(
         // The upload must start again, or it would store a part of the collection.
         None => Err(cut_lost(namespace)),
     }
+}
+
+/// Reads the [rows](CollectionId::LEASES) of all leases in `pins`, with retries. A namespace that has been
+/// dropped has none.
+pub(crate) async fn read_leases(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    pins: &[Pin],
+) -> Result<BTreeMap<Bytes, Bytes>> {
+    let mut leases = BTreeMap::new();
+    for &pin in pins {
+        let (mut after, mut has_more) = (None, true);
+        while has_more {
+            let rows = PinnedRead::Rows {
+                id: CollectionId::LEASES,
+                after,
+                len_max: u32::try_from(request_len(replicas)).unwrap_or(u32::MAX),
+            };
+            let page = match read(replicas, namespace, request(pin, rows)).await? {
+                Some(Response::Rows(page)) => page,
+                Some(_) => return Err(unexpected_reply(namespace)),
+                None => return Ok(BTreeMap::new()),
+            };
+            let lens = page.rows.iter().map(|(row, value)| row.len() + value.len());
+            if let len @ 1.. = lens.sum::<usize>() {
+                replicas.pace(len as u64).await?;
+            }
+            leases.extend(page.rows);
+            after = page.resume_after;
+            has_more = after.is_some();
+        }
+    }
+    Ok(leases)
 }
 
 /// Reads from a cut, with retries. Returns `None` if the namespace has been dropped.

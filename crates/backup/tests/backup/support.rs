@@ -16,7 +16,7 @@ use ringwood_backup::{
     BackupId, ClusterTag, Fetched, Manifest, Plan, Replicas, RequestError, Result, Store,
     StoreError, catalog, restore_partition, upload_partition, verify_partition,
 };
-use ringwood_control::topology::Generation;
+use ringwood_control::topology::{Generation, Release, UpgradeState};
 use ringwood_env::encryption::Key;
 use ringwood_node::{
     ConflictPolicy, Consistency, Durability, Execution, Namespace, Node, NodeConfig, NodeError,
@@ -152,6 +152,23 @@ impl Single {
         let directory = tempfile::tempdir().unwrap();
         let mut config = NodeConfig::new(directory.path());
         config.partitions = PartitionCount::new(partitions);
+        Self::open(config, directory)
+    }
+
+    /// Returns a node that has only the features of release 0.19.0, until its upgrade is finished.
+    pub(crate) fn held(partitions: u32) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = NodeConfig::new(directory.path());
+        config.partitions = PartitionCount::new(partitions);
+        let created = Node::open(config.clone()).unwrap();
+        (created.set_local_register(UpgradeState::REGISTER, &[])).unwrap();
+        created.close().unwrap();
+        config.hold_upgrade = true;
+        config.previous_release = Release::of(17);
+        Self::open(config, directory)
+    }
+
+    fn open(config: NodeConfig, directory: tempfile::TempDir) -> Self {
         let node = Node::open(config).unwrap();
         Self {
             shards: Mutex::new(Shards::new(&node)),

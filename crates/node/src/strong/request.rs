@@ -11,8 +11,8 @@ use ringwood_strong::client::{Layout, Request, Response};
 use ringwood_strong::driver::{ClientId, ClientRequest, OnOutage};
 use ringwood_strong::manifests::StoredCopies;
 use ringwood_strong::model::{
-    Error, LeaseId, Nested, OpResult, Operation, PinnedRead, Revision, Sharding, Step, Transaction,
-    limits,
+    Error, LeaseId, Nested, NewLease, OpResult, Operation, PinnedRead, Revision, Sharding, Step,
+    Transaction, limits,
 };
 
 use crate::error::NodeError;
@@ -391,8 +391,13 @@ impl Node {
                 && let Some(key) = operation.key()
             {
                 self.check_lease(namespace, lease, key)?;
-            } else if matches!(operation, Operation::Grant { .. }) {
+            } else if let Operation::Grant { lease, .. } = operation {
                 self.enable_if_supported(Feature::LeaseCheckpoints)?;
+                if matches!(lease, NewLease::Restored { .. }) {
+                    self.require(Feature::LeaseBackups)?;
+                    // The end of a restored lease may need several entries.
+                    self.enable_if_supported(Feature::EtcdRevisions)?;
+                }
             } else if let Operation::Nested { nested, .. } = operation {
                 self.check_nested(namespace, nested)?;
             } else if matches!(operation, Operation::Range { .. }) {

@@ -82,7 +82,7 @@ async fn accounts(client: &mut Client, namespace: &str) -> Vec<(i64, u64)> {
 }
 
 #[tokio::test]
-async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisions() {
+async fn backup_4_restore_has_whole_transactions_its_locks_and_later_revisions() {
     let (server, target) = (start(4), tempfile::tempdir().unwrap());
     let url = format!("file://{}/backups", target.path().display());
     let client = &mut Client::connect(server.address).await;
@@ -120,7 +120,7 @@ async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisi
             "{restored:?}"
         );
     }
-    assert_eq!(client.get("/v1/namespaces/copy/raw/lock").await.status, 404);
+    assert_eq!(client.get("/v1/namespaces/copy/raw/lock").await.status, 200);
 
     let restore = json!({"url": url, "namespace": "bank", "new_name": "copy"});
     let refused = client.json("POST", "/v1/backups/restore", &restore).await;

@@ -242,6 +242,8 @@ pub struct NamespaceOptions {
     pub keep_versions_ms: Option<u64>,
     /// Whether the namespace has reached its storage quota.
     pub is_quota_reached: bool,
+    /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
+    pub is_staged: bool,
     /// How often the namespace has gone to the trash. Each time ends the requests that wait in it.
     pub drops: u32,
 }

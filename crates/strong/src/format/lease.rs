@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
-use crate::model::{LeaseId, Revision};
+use crate::model::{LeaseId, Revision, SavedLease};
 
 /// The format of checkpoints and homes.
 const FORMAT: u8 = 1;
@@ -43,6 +43,18 @@ pub(crate) struct LeaseRow {
     pub(crate) keys: u64,
     /// The total size of the attached keys, in bytes.
     pub(crate) keys_len: u64,
+}
+
+impl LeaseRow {
+    /// Returns the lease as a backup stores it. The log of the shard ends at `last`.
+    pub(crate) fn saved(self, checkpoint: Option<LeaseCheckpoint>, last: Revision) -> SavedLease {
+        let checkpoint = checkpoint.filter(|one| one.is_valid_at(last));
+        let ttl_ms = u64::from(self.ttl_seconds) * 1000;
+        SavedLease {
+            ttl_seconds: self.ttl_seconds,
+            remaining_ms: checkpoint.map_or(ttl_ms, |one| one.remaining_ms),
+        }
+    }
 }
 
 /// The rules that a lease got when it was granted.

@@ -168,6 +168,8 @@ pub struct Config {
     pub history: Duration,
     /// How long replaced records are kept, in milliseconds.
     pub keep_versions_ms: Option<u64>,
+    /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
+    pub is_staged: bool,
 }
 
 /// A request to the group's shard.

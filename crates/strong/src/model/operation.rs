@@ -307,11 +307,15 @@ pub enum NewLease {
     /// The shard chooses an id at `position`, which is the [`Sharding::position`] of a key that the
     /// lease is meant for.
     At { position: u16 },
+    /// A restore brings back the lease `id`, which has `remaining_ms` left. The grant has no effect if
+    /// the lease exists. It needs peer protocol 18.
+    Restored { id: LeaseId, remaining_ms: u64 },
 }
 
 encoded_variants!(NewLease {
     1 => Chosen { id },
     2 => At { position },
+    3 => Restored { id, remaining_ms },
 });
 
 impl NewLease {
@@ -319,7 +323,7 @@ impl NewLease {
     #[must_use]
     pub const fn position(self) -> u16 {
         match self {
-            Self::Chosen { id } => id.position(),
+            Self::Chosen { id } | Self::Restored { id, .. } => id.position(),
             Self::At { position } => position,
         }
     }

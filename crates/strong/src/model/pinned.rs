@@ -97,7 +97,8 @@ pub struct LoggedChanges {
     pub through: Revision,
     /// The keys that were written or deleted. Every change of a collection also writes its key.
     pub keys: Vec<Bytes>,
-    /// The [row keys](CollectionId::row_key) of the elements that were written or deleted.
+    /// The [row keys](CollectionId::row_key) of the elements that were written or deleted, and those of
+    /// the changed [leases](CollectionId::LEASES).
     pub elements: Vec<Bytes>,
     /// The collections that have taken the place of an existing key.
     pub moved: Vec<CollectionId>,

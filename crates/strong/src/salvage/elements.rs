@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringwood_lsm::{Keyspace, ReadOptions};
 
-use super::row_key;
+use super::leases::ShardLeases;
+use super::rows::row_key;
 use crate::format::{Slot, Table};
 use crate::log::{seek, unreadable};
-use crate::model::{Error, Item, KeyRange, RowPage, ShardId};
+use crate::model::{Error, Item, KeyRange, LeaseId, RowPage, SavedLease, ShardId};
 
-/// The elements tables of the shards of one namespace.
+/// The elements and the leases of the shards of one namespace.
 #[derive(Debug, Default)]
 pub struct Elements(pub(super) BTreeMap<ShardId, ShardElements>);
 
@@ -27,6 +28,7 @@ pub(super) struct ShardElements {
     pub(super) deleted: Vec<KeyRange>,
     /// `None` deletes the row.
     pub(super) changed: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) leases: ShardLeases,
 }
 
 impl ShardElements {
@@ -40,6 +42,19 @@ impl ShardElements {
 }
 
 impl Elements {
+    /// Returns the leases of all shards. The lease of a child replaces that of its parent, which has a
+    /// lower id. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn leases(&self) -> Result<BTreeMap<LeaseId, SavedLease>, Error> {
+        let mut all = BTreeMap::new();
+        for shard in self.0.values() {
+            all.extend(shard.leases.read(&shard.state, shard.slot)?);
+        }
+        Ok(all)
+    }
+
     /// Returns about `len_max` bytes of the rows that follow the row `after` in the collection `item`
     /// of `shard`. Blocks on disk I/O.
     ///

@@ -34,7 +34,7 @@ use super::overlay::EntryRows;
 use super::view::View;
 use crate::cache::Recency;
 use crate::commit::{LockMode, LockSet};
-use crate::format::{Deletion, Effects, LeaseRow, Table, lease_key};
+use crate::format::{Deletion, Effects, LeaseCheckpoint, LeaseRow, Table, lease_key};
 use crate::model::{
     Chunked, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Record, Revision, ShardId,
     Sharding, Usage, limits,
@@ -70,6 +70,8 @@ pub(super) struct Environment {
     pub(super) revision: Revision,
     /// The number of leases in the shard.
     pub(super) leases: usize,
+    /// Makes the ids of new leases differ from those of other namespaces.
+    pub(super) lease_salt: u32,
     /// See [`Context::has_lease_tables`](super::Context::has_lease_tables).
     pub(super) has_lease_tables: bool,
     /// See [`Context::has_sparse_deadlines`](super::Context::has_sparse_deadlines).
@@ -80,6 +82,8 @@ pub(super) struct Environment {
     pub(super) last_change: Option<Revision>,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
+    /// See [`Context::is_staged`](super::Context::is_staged).
+    pub(super) is_staged: bool,
     /// Whether the effects must include the records that they replace.
     pub(super) keeps_versions: bool,
     /// The maximum size of a log entry, in bytes.
@@ -498,6 +502,16 @@ impl<'a> Draft<'a> {
         self.undo.push(|| Undo::Lease(lease, replaced));
     }
 
+    /// Writes the checkpoint of a lease that this draft has created.
+    pub(super) fn set_remaining(&mut self, lease: LeaseId, remaining_ms: u64) {
+        let checkpoint = LeaseCheckpoint {
+            remaining_ms,
+            revision: self.environment.last,
+        };
+        self.tally.len += LEASE_EFFECT_LEN;
+        self.writes.checkpoints.push((lease, checkpoint));
+    }
+
     /// Writes the row of the fence. It needs no lock, because no prepared transaction reads it.
     pub(super) fn set_fence(&mut self, time: UnixMillis) {
         self.tally.is_write = true;
@@ -600,7 +614,9 @@ impl<'a> Draft<'a> {
         {
             row.keys += 1;
             row.keys_len += key.len() as u64;
-            if !self.is_for_etcd && !self.fits_one_entry(row) {
+            // A backup may have a lease that etcd's protocol has filled.
+            let is_limited = !self.is_for_etcd && !self.environment.is_staged;
+            if is_limited && !self.fits_one_entry(row) {
                 return Err(Limit::LeaseKeys.into());
             }
             self.set_lease(lease, Some(row));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringwood_lsm::{Db, Keyspace};
-use ringwood_types::Epoch;
+use ringwood_types::{Epoch, NamespaceId};
 
 use super::job::Job;
 use super::request::{RequestId, ShardResponse};
@@ -25,6 +25,8 @@ pub struct StateStore {
 pub struct Context {
     /// The time.
     pub now: Now,
+    /// The shard's namespace.
+    pub namespace: NamespaceId,
     /// On a leader, the index of the last entry in the Raft log. The entries that the call appends
     /// follow it without a gap. Otherwise unused.
     pub last_index: Revision,
@@ -34,6 +36,8 @@ pub struct Context {
     pub is_disk_full: bool,
     /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
     pub is_quota_reached: bool,
+    /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
+    pub is_staged: bool,
     /// How long the namespace keeps replaced records, in milliseconds.
     pub keep_versions_ms: Option<u64>,
     /// The epoch of the view that `keep_versions_ms` comes from.
@@ -57,10 +61,12 @@ impl Default for Context {
     fn default() -> Self {
         Self {
             now: Now::default(),
+            namespace: NamespaceId::new(0),
             last_index: Revision::NONE,
             commit_index: Revision::NONE,
             is_disk_full: false,
             is_quota_reached: false,
+            is_staged: false,
             keep_versions_ms: None,
             epoch: Epoch::default(),
             has_lease_tables: true,

@@ -9,6 +9,7 @@
 //!
 //! A [long evaluation](super::long) is also a job, and its result counts.
 
+mod leases;
 mod past;
 
 use std::fmt;
@@ -27,7 +28,7 @@ use super::split::{self, ChunkSearch, Inspection, Step};
 use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{
-    Error, Item, KeyRange, Page, PinnedRead, Record, Revision, RowPage, Scan, limits,
+    CollectionId, Error, Item, KeyRange, Page, PinnedRead, Record, Revision, RowPage, Scan, limits,
 };
 use crate::program::Halt;
 
@@ -237,6 +238,10 @@ fn read_pinned(
     environment: Environment,
 ) -> Result<ShardResponse, Halt> {
     match read {
+        PinnedRead::Rows { id, after, len_max } if *id == CollectionId::LEASES => {
+            let page = leases::page(view, after.as_deref(), *len_max, environment.last)?;
+            Ok(ShardResponse::Rows { page })
+        }
         PinnedRead::Rows { id, after, len_max } => {
             let range = RowPage::range(*id, after.as_deref());
             let mut rows = RowPage::builder((*len_max as usize).min(limits::RESULTS_LEN_MAX));
@@ -254,8 +259,13 @@ fn read_pinned(
         }
         PinnedRead::Elements { id, rows, len_max } => {
             let mut page = RowPage::builder((*len_max as usize).min(limits::RESULTS_LEN_MAX));
-            for row_key in rows.iter().map(|row| id.row_key(row)) {
-                if !page.push(&row_key, view.bytes(Table::Elements, &row_key)?.as_deref()) {
+            for row in rows {
+                let row_key = id.row_key(row);
+                let value = match *id == CollectionId::LEASES {
+                    true => leases::row(view, row, environment.last)?,
+                    false => view.bytes(Table::Elements, &row_key)?,
+                };
+                if !page.push(&row_key, value.as_deref()) {
                     break;
                 }
             }

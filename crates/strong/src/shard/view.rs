@@ -61,7 +61,7 @@ pub(super) enum Extent<'a> {
     Engine,
     /// The keys of the first page of a scan.
     Page(&'a Scan),
-    /// All keys and their elements.
+    /// All keys, their elements, and the leases.
     All,
 }
 
@@ -289,8 +289,10 @@ impl<'a> View<'a> {
             }
         }
         if matches!(extent, Extent::All) {
-            for (key, version) in self.changed_in(Table::Elements, &all, false) {
-                overlay.insert(Table::Elements, key, version.clone());
+            for table in [Table::Elements, Table::Leases, Table::LeaseCheckpoints] {
+                for (key, version) in self.changed_in(table, &all, false) {
+                    overlay.insert(table, key, version.clone());
+                }
             }
         }
         let mut changed = self.changed_in(Table::Keys, range, reverse);

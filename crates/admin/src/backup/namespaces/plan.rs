@@ -189,6 +189,10 @@ impl RestoredNamespaces<'_> {
         if target.name == DEFAULT_NAMESPACE && policy.is_strong() {
             self.backend.node.require(Feature::StrongDefault)?;
         }
+        // Any member may have to read the documents of the backup, whichever namespace has the leases.
+        if self.manifest.has_leases {
+            self.backend.node.require(Feature::LeaseBackups)?;
+        }
         if self.manifest.collections.contains(&target.source) {
             self.backend.node.require(Feature::Programs)?;
         }
@@ -306,11 +310,15 @@ impl RestoredNamespaces<'_> {
         is_own: bool,
     ) -> Result<Generation> {
         self.backend.node.require(Feature::StrongNamespaces)?;
-        let margin = (request.generation_margin).unwrap_or(Generation::DEFAULT_MARGIN);
-        let entry = self.entry(target);
-        let generation = entry.and_then(|entry| match is_own {
-            true => entry.generation_after(margin),
-            false => entry.restored_generation(margin),
+        let margin = request.generation_margin;
+        let generation = self.entry(target).and_then(|entry| {
+            if is_own {
+                return entry.generation_after(margin.unwrap_or(Generation::DEFAULT_MARGIN));
+            }
+            // A restore in the source has taken this name above the generations of all other names.
+            let margin = margin.unwrap_or(Generation::LOST_CLUSTER_MARGIN);
+            let above_all = self.manifest.highest_generation().after(margin)?;
+            Some(entry.restored_generation(margin)?.max(above_all))
         });
         let mut generation = generation.ok_or(Refused::GenerationsExhausted)?;
         // After a recovery, etcd's clients can have seen a generation above the cluster's highest one.

@@ -22,6 +22,7 @@ pub(super) async fn scan(
             key,
             row: None,
             values,
+            lease: None,
         };
         return Ok(contents.into_iter().map(entry).collect());
     }
@@ -34,11 +35,12 @@ pub(super) async fn scan(
     let (mut entries, mut cursor) = (Vec::new(), None);
     loop {
         let page = port.read_cut(namespace, cursor).await?;
-        for item in page.items.iter().filter(|one| one.record.lease.is_none()) {
+        for item in &page.items {
             let entry = |row: Option<Bytes>, value, expires_at| StoredEntry {
                 key: item.key.clone(),
                 row,
                 values: vec![(value, expires_at)],
+                lease: item.record.lease,
             };
             let record = &item.record;
             entries.push(entry(None, record.value.clone(), record.expires_at));

@@ -22,6 +22,7 @@ use ringwood_backup::{
     BackupId, Cuts, Error, Origin, Progress, Result, ScanReason, Source, lasting_namespaces,
     renew_shared_cut, stored_entries, upload_partition,
 };
+use ringwood_control::topology::Feature;
 use ringwood_node::Namespace;
 use ringwood_node::changes::ChangeHold;
 
@@ -296,6 +297,7 @@ async fn cut(
 ) -> Result<(BTreeMap<u32, Expected>, bool)> {
     let previous = std::mem::take(&mut leader.cuts);
     let (mut expected, mut is_renewed) = (BTreeMap::new(), false);
+    let keeps_leases = port.node.supports(Feature::LeaseBackups);
     for namespace in namespaces {
         let (id, is_strong) = (namespace.id().get(), namespace.policy().is_strong());
         if !is_strong && namespace.name() != churn::NAMESPACE {
@@ -317,7 +319,10 @@ async fn cut(
             }
             is_renewed |= is_same;
         }
-        expected.insert(id, Expected::exactly(entries));
+        // During an upgrade, each partition may have or omit its leased keys.
+        if keeps_leases || entries.iter().all(|one| one.lease.is_none()) {
+            expected.insert(id, Expected::exactly(entries));
+        }
     }
     Ok((expected, is_renewed))
 }

@@ -135,6 +135,7 @@ impl Hosted {
             sharding: options.sharding.clone(),
             history: options.history,
             keep_versions_ms: options.keep_versions_ms,
+            is_staged: options.is_staged,
         };
         self.with(described.id, |group, now, out| {
             group.set_quota_reached(options.is_quota_reached);

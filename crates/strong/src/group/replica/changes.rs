@@ -15,7 +15,7 @@ use super::super::job::{Done, Job};
 use super::{Replica, Turn};
 use crate::format::{BackupHold, Command, Effect, Effects, Slot, Table, moved_collection};
 use crate::log::{self, Store};
-use crate::model::{Error, LoggedChanges, Revision};
+use crate::model::{CollectionId, Error, LoggedChanges, Revision};
 use crate::shard::{Barrier, RequestId, ShardResponse};
 
 /// The bytes of the log that one job reads.
@@ -117,6 +117,11 @@ fn read(
                     key,
                     ..
                 } => drop(elements.insert(key)),
+                Effect::Row {
+                    table: Table::Leases | Table::LeaseCheckpoints,
+                    key,
+                    ..
+                } => drop(elements.insert(CollectionId::LEASES.row_key(&key))),
                 Effect::Row {
                     table: Table::Fence,
                     key,

@@ -297,10 +297,12 @@ impl Replica {
         let is_disk_full = self.host.store.db.is_disk_full() || self.is_quorum_full();
         let context = Context {
             now: turn.now,
+            namespace: turn.config.group.id.namespace,
             last_index: log::revision(self.raft.last()),
             commit_index: log::revision(self.hard_state().commit),
             is_disk_full,
             is_quota_reached: turn.is_quota_reached,
+            is_staged: turn.config.is_staged,
             keep_versions_ms: turn.config.keep_versions_ms,
             epoch: turn.epoch,
             has_lease_tables: self.host.supports(Feature::LeaseCheckpoints),

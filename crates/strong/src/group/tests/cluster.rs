@@ -468,6 +468,7 @@ impl Cluster {
         let is_informed = !is_stalled && !self.network.isolated.contains(&node);
         if is_informed && mem::replace(&mut self.process_mut(node).version, version) != version {
             let config = Config {
+                is_staged: false,
                 me: self.nodes[node].member,
                 group: self.metadata.group(),
                 sharding: Sharding::new(PartitionCount::new(1).unwrap(), 0, Routing::WholeKey)

@@ -12,7 +12,9 @@ use ringwood_wire::Encoded;
 
 use super::Environment;
 use super::deadlines::{Indexed, move_deadline};
-use crate::format::{Effect, Effects, LeaseRow, Table, lease_key, lease_member_key, mark_moved};
+use crate::format::{
+    Effect, Effects, LeaseCheckpoint, LeaseRow, Table, lease_key, lease_member_key, mark_moved,
+};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Collection, CollectionId, DeleteCause, Kind, LeaseId, Record, Revision, Usage, limits,
@@ -29,6 +31,8 @@ pub(super) struct Writes {
     /// The rows of the elements table. The heads of their collections are among `keys`.
     pub(super) elements: BTreeMap<Bytes, Option<Bytes>>,
     pub(super) leases: BTreeMap<LeaseId, Option<LeaseRow>>,
+    /// The checkpoints of restored leases.
+    pub(super) checkpoints: Vec<(LeaseId, LeaseCheckpoint)>,
 }
 
 #[derive(Debug)]
@@ -163,6 +167,14 @@ impl Writes {
                 Some(row) => effects.put_row(Table::Leases, lease_key(lease), row.to_vec().into()),
                 None => effects.delete_row(Table::Leases, lease_key(lease)),
             }
+        }
+        // ORDER: the leader's timers ignore a checkpoint that precedes the row of its lease.
+        for (lease, row) in self.checkpoints {
+            effects.put_row(
+                Table::LeaseCheckpoints,
+                lease_key(lease),
+                row.to_vec().into(),
+            );
         }
         deleted
     }

@@ -94,7 +94,9 @@ pub(super) fn grant(
     ttl_seconds: u32,
 ) -> Result<OpResult, Halt> {
     draft.check_space(0)?;
-    if draft.environment.leases >= limits::LEASES_MAX {
+    // A restore may put the leases of several shards into one.
+    let is_limited = !matches!(new, NewLease::Restored { .. });
+    if is_limited && draft.environment.leases >= limits::LEASES_MAX {
         return Err(Limit::Leases.into());
     }
     let id = match new {
@@ -103,6 +105,13 @@ pub(super) fn grant(
         }
         NewLease::Chosen { id } => return Err(Error::LeaseExists { lease: id }.into()),
         NewLease::At { position } => unused_lease_id(draft, position)?,
+        NewLease::Restored { id, remaining_ms } if is_unused(draft, id)? => {
+            draft.set_remaining(id, remaining_ms);
+            id
+        }
+        NewLease::Restored { id, .. } => {
+            return live_lease(draft, id).map(|lease| OpResult::Granted { lease });
+        }
     };
     let kind = if !draft.environment.has_lease_tables {
         LeaseKind::Legacy
@@ -123,10 +132,11 @@ pub(super) fn grant(
     live_lease(draft, id).map(|lease| OpResult::Granted { lease })
 }
 
-/// Hashes the revision, which never repeats. The holder of an ended lease is therefore most unlikely
-/// to meet a new lease with the same id, even after a restore.
+/// Hashes the namespace and the revision, which never repeat together. The holder of an ended lease is therefore
+/// most unlikely to meet a lease with the same id, even after a restore or an undrop under another name.
 fn unused_lease_id(draft: &mut Draft<'_>, position: u16) -> Result<LeaseId, Halt> {
-    let mut salt = draft.environment.leases as u64;
+    let mut salt =
+        (u64::from(draft.environment.lease_salt) << 32) + draft.environment.leases as u64;
     loop {
         let bits = xxh3_64(&(draft.environment.last, salt).to_vec());
         let id = LeaseId::at(position, bits);

@@ -5,6 +5,9 @@
 //! The leader therefore logs the remaining time of a lease that has not been renewed for a while. A
 //! checkpoint is a duration, so no two clocks are compared, and time without a leader does not count.
 //!
+//! The timers are *paused* while a restore fills the hidden namespace, because no holder can renew a lease
+//! there. Each restored lease has a checkpoint, from which it continues after the switch.
+//!
 //! The timers also serve the listing of leases. A lease's id contains a position on the hash ring, which
 //! selects its shard. If a split has moved the lease, its *home* is the position that applies instead.
 //!
@@ -42,6 +45,7 @@ pub(in crate::shard) struct LeaseTimers {
     /// The earliest time for the next entry with checkpoints.
     next_entry: Time,
     homes: BTreeMap<LeaseId, LeaseHome>,
+    is_paused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +99,14 @@ impl LeaseTimers {
             let remaining =
                 checkpoint.map_or(timer.ttl, |one| Duration::from_millis(one.remaining_ms));
             self.end_in(now, lease, remaining);
+        }
+    }
+
+    /// Pauses the timers, or [resumes](Self::resume) them after a pause.
+    #[inline]
+    pub(in crate::shard) fn set_paused(&mut self, is_paused: bool, now: Time, last: Revision) {
+        if std::mem::replace(&mut self.is_paused, is_paused) && !is_paused {
+            self.resume(now, last);
         }
     }
 
@@ -159,6 +171,9 @@ impl LeaseTimers {
 
     /// Returns a lease whose time has run out. A keep-alive can still save it until its end is logged.
     pub(in crate::shard) fn pop_due(&mut self, now: Time) -> Option<LeaseId> {
+        if self.is_paused {
+            return None;
+        }
         pop_due(&mut self.ends, now)
     }
 
@@ -171,7 +186,7 @@ impl LeaseTimers {
         count: usize,
     ) -> Effects {
         let mut effects = Effects::default();
-        if self.checkpoints_due_at().is_none_or(|at| now < at) {
+        if self.is_paused || self.checkpoints_due_at().is_none_or(|at| now < at) {
             return effects;
         }
         self.next_entry = now.after(INTERVAL_MIN);
@@ -196,7 +211,7 @@ impl LeaseTimers {
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         // A lease that is being ended needs no checkpoint.
-        let &(end, _) = self.ends.first()?;
+        let &(end, _) = self.ends.first().filter(|_| !self.is_paused)?;
         Some(self.checkpoints_due_at().map_or(end, |at| at.min(end)))
     }
 
@@ -206,7 +221,12 @@ impl LeaseTimers {
 
     /// Returns the time until `lease` ends, if it has a timer.
     pub(in crate::shard) fn remaining(&self, now: Time, lease: LeaseId) -> Option<Duration> {
-        self.timers.get(&lease).map(|timer| timer.end.since(now))
+        let timer = self.timers.get(&lease)?;
+        // Another node may learn of the switch first, and send the requests of clients.
+        Some(match timer.checkpoint.filter(|_| self.is_paused) {
+            Some(checkpoint) => Duration::from_millis(checkpoint.remaining_ms),
+            None => timer.end.since(now),
+        })
     }
 
     /// Returns the first `count` leases from the cursor `from` on, as pairs of a cursor and an id.
