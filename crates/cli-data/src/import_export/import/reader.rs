@@ -219,6 +219,8 @@ impl<'a, S: Source> Reader<'a, S> {
             let why = "this namespace keeps only the newest value; to keep all, import into a \
                        namespace with `--conflicts siblings`";
             (Loss::Siblings, why)
+        } else if self.drops_content_type(write) {
+            (Loss::ContentTypes, "a counter has no content type")
         } else {
             return None;
         };
@@ -228,6 +230,15 @@ impl<'a, S: Source> Reader<'a, S> {
             key: printable(write.key()),
             why,
         })
+    }
+
+    /// The import itself gives a JSON number the type `application/json`, so that type does not count.
+    fn drops_content_type(&self, write: &Write) -> bool {
+        self.policy.conflicts.ends_with("-counter")
+            && !matches!(
+                write.content_type(),
+                None | Some("application/json" | "application/octet-stream")
+            )
     }
 
     fn needs_strong(&self, write: &Write) -> bool {

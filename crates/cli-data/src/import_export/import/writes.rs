@@ -57,6 +57,13 @@ impl Write {
         }
     }
 
+    pub(super) fn content_type(&self) -> Option<&str> {
+        match self {
+            Self::Put(put) | Self::Large(_, put) => put.entry.content_type.as_deref(),
+            Self::Part(_) => None,
+        }
+    }
+
     /// Decides the expiry of a value that has none. The user's choice takes precedence.
     ///
     /// # Errors
