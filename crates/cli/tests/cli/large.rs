@@ -164,7 +164,7 @@ fn sdk_loads_large_values_in_gets_updates_and_transactions() {
 
 #[test]
 #[ignore = "slow"]
-fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
+fn ndjson_carries_large_values_and_csv_lists_them_as_lost() {
     let (directory, server) = Server::temporary();
     let here = directory.path();
     fs::write(here.join("in"), value(1)).unwrap();
@@ -239,7 +239,7 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
     let resumed = run(
         &server,
         here,
-        "-o json import ndjson edited --journal journal",
+        "-o json import ndjson edited --journal journal --allow-loss siblings",
         0,
     );
     assert_eq!(resumed.json()["done"], 1);

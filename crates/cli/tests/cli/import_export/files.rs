@@ -55,6 +55,7 @@ fn killed_export_leaves_no_file_under_its_name() {
             if pages > 2 {
                 let _ = reached.send(());
                 let _ = released.recv();
+                return Vec::new();
             }
             request.forward(&url)
         });
