@@ -499,6 +499,7 @@ encoded_variants!(Refused {
     240 => RevisionsWouldFall {},
     241 => NameExhausted {},
     242 => TrashFull {},
+    243 => RevisionsWouldRepeat {},
 });
 
 encoded_variants!(TokenRefusal {

@@ -6,16 +6,22 @@
 //! revisions, but their generation bounds them. It therefore records that generation, the *floor* of the
 //! name, whenever a strong namespace loses its name.
 //!
+//! An undrop keeps the revisions of the keys. Under another name, they could equal revisions that a former holder
+//! has issued, and a stale compare-and-set would succeed. Each name therefore also lists its last few holders.
+//!
 //! # Invariants
 //! - `floors-1`: the floor of a name never falls.
 //! - `floors-2`: a strong namespace takes a name only if all its serving shards have a generation above the
 //!   floor, or if it is the last strong namespace that had the name.
+//! - `floors-3`: a strong namespace takes another name only if no other known holder of that name can have issued
+//!   the revisions of its keys.
 //!
 //! # Format
 //! ```text
-//! other names' floor? | list of: name | generation u16 | id of the last holder
+//! other names' floor? | list, oldest first, of: name | generation u16 | id of a former holder
 //! ```
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -28,6 +34,10 @@ use super::staging::{is_hidden, staged_name};
 
 /// The number of names that keep a floor of their own.
 const NAMES_MAX: usize = 1024;
+/// The number of former holders that a name lists. An earlier one counts as a stranger to the name.
+const HOLDERS_MAX: usize = 4;
+/// Stands for the holders of a name in a lost cluster. No strong namespace has this id.
+const UNKNOWN_HOLDER: NamespaceId = NamespaceId::new(0);
 /// The last generation that a name gets by being reused. The 2,767 later ones are left for recoveries and
 /// restores, which must exceed the highest generation of the whole cluster.
 const REUSE_MAX: Generation = Generation::new(30_000);
@@ -39,14 +49,16 @@ const FIRST_STRONG_ID: u32 = 2;
 pub struct GenerationFloors {
     /// The floor of every name that is not listed.
     others: Option<Generation>,
+    /// The last entry of a name has its floor.
     names: Vec<Floor>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Floor {
     name: String,
+    /// The floor of the name after `holder` has lost it.
     generation: Generation,
-    /// The last strong namespace that has lost the name.
+    /// A strong namespace that has lost the name.
     holder: NamespaceId,
 }
 
@@ -87,23 +99,27 @@ impl GenerationFloors {
         let Some(floor) = self.get(name) else {
             return Ok(Generation::FIRST);
         };
-        // A recovery can take the common floor beyond the limit, and some name must stay usable.
-        let is_listed = self.find(name).is_some();
+        // A recovery can take all floors beyond the limit, and the names must stay usable.
+        let is_reused = self
+            .find(name)
+            .is_some_and(|one| one.holder != UNKNOWN_HOLDER);
         let next = floor
             .after(0)
-            .filter(|&next| !is_listed || next <= REUSE_MAX);
+            .filter(|&next| !is_reused || next <= REUSE_MAX);
         next.ok_or(Refused::NameExhausted)
     }
 
     /// INVARIANT floors-1: records that `holder` loses `name`, and has reached `generation`.
     pub fn release(&mut self, name: &str, holder: NamespaceId, generation: Generation) {
         let generation = self.get(name).map_or(generation, |old| old.max(generation));
-        self.names.retain(|one| one.name != name);
-        if self.names.len() >= NAMES_MAX
-            && let Some(lowest) = (0..self.names.len()).min_by_key(|&at| self.names[at].generation)
-        {
-            // Merging the lowest floor raises the other names least.
-            self.others = self.others.max(Some(self.names.remove(lowest).generation));
+        self.names
+            .retain(|one| one.name != name || one.holder != holder);
+        let earlier =
+            Vec::from_iter((0..self.names.len()).filter(|&at| self.names[at].name == name));
+        if earlier.is_empty() {
+            self.make_room_for_name();
+        } else if earlier.len() >= HOLDERS_MAX {
+            self.names.remove(earlier[0]);
         }
         self.names.push(Floor {
             name: name.into(),
@@ -117,16 +133,62 @@ impl GenerationFloors {
         self.find(name).is_some_and(|one| one.holder == id)
     }
 
+    /// INVARIANT floors-3: returns whether the namespace `id`, which has last had the name `from`, may contain
+    /// revisions that another namespace has issued under the name `to`.
+    pub(super) fn may_repeat(&self, id: NamespaceId, from: &str, to: &str) -> bool {
+        if from == to || self.find(to).is_none() || self.was_last_holder(to, id) {
+            return false;
+        }
+        let generation_at_loss = |name: &str| {
+            let mut entries = self.names.iter();
+            let entry = entries.find(|one| one.holder == id && one.name == name);
+            entry.map(|one| one.generation)
+        };
+        // The later holders of `to` have started above the generation with which `id` lost that name.
+        let generations = generation_at_loss(from).zip(generation_at_loss(to));
+        generations.is_none_or(|(reached, own)| reached > own)
+    }
+
     /// Gives every name the floor that a lost cluster may have reached: `margin` generations beyond
     /// `highest` and all known floors.
-    pub(super) fn skip(&mut self, highest: Generation, margin: u16) {
-        let known = self.names.drain(..).map(|one| one.generation);
-        let highest = known.chain(self.others).fold(highest, Ord::max);
-        self.others = Some(Generation::new(highest.get().saturating_add(margin)));
+    pub fn skip(&mut self, highest: Generation, margin: u16) {
+        let known = self.by_name();
+        let floors = known.values().copied().chain(self.others);
+        let highest = floors.fold(highest, Ord::max);
+        let generation = Generation::new(highest.get().saturating_add(margin));
+        self.names = Vec::from_iter(known.into_keys().map(|name| Floor {
+            name: name.into(),
+            generation,
+            holder: UNKNOWN_HOLDER,
+        }));
+        self.others = Some(generation);
+    }
+
+    /// Merges the lowest floor into that of the other names, if the list is full. That raises them least.
+    fn make_room_for_name(&mut self) {
+        if self.names.len() < NAMES_MAX {
+            return;
+        }
+        let floors = self.by_name();
+        if floors.len() >= NAMES_MAX
+            && let Some((name, lowest)) = floors.into_iter().min_by_key(|&(_, floor)| floor)
+        {
+            let name = String::from(name);
+            self.names.retain(|one| one.name != name);
+            self.others = self.others.max(Some(lowest));
+        }
+    }
+
+    fn by_name(&self) -> BTreeMap<&str, Generation> {
+        let mut floors = BTreeMap::new();
+        for one in &self.names {
+            floors.insert(one.name.as_str(), one.generation);
+        }
+        floors
     }
 
     fn find(&self, name: &str) -> Option<&Floor> {
-        self.names.iter().find(|one| one.name == name)
+        self.names.iter().rfind(|one| one.name == name)
     }
 }
 

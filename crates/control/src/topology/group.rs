@@ -69,9 +69,11 @@ impl Generation {
     pub const FIRST: Self = Self(0);
     /// The highest generation. Raft encodes only indexes below 2^63.
     pub const LAST: Self = Self((1 << 15) - 1);
-    /// The number of generations that a restore or a recovery skips by default, because the lost
-    /// cluster may have used them.
+    /// The number of generations that a cluster skips by default when it restores its own backup.
     pub const DEFAULT_MARGIN: u16 = 16;
+    /// The number of generations that the successor of a lost cluster skips by default. The lost cluster may
+    /// have restored a backup, which takes the default margin and one more, and may have used 16 further ones.
+    pub const LOST_CLUSTER_MARGIN: u16 = 2 * Self::DEFAULT_MARGIN + 1;
 
     /// Wraps a number.
     #[must_use]

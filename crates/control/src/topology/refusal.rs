@@ -309,6 +309,11 @@ pub enum Refused {
         "the name has meanwhile reached a later generation, so the revisions of the returning namespace would fall; retry"
     )]
     RevisionsWouldFall,
+    /// An undrop would bring keys to a name under which another namespace may have issued the same revisions.
+    #[error(
+        "another strong namespace has had this name and may have issued the same revisions, so a stale compare-and-set could succeed; nothing was changed. Undrop under an unused name, and copy the keys with `ringwood mirror`, or back them up and use `ringwood restore --as`"
+    )]
+    RevisionsWouldRepeat,
     /// The floor of a name leaves no generation for another namespace.
     #[error(
         "earlier namespaces with this name have used up its generations, so its revisions cannot rise; choose another name"

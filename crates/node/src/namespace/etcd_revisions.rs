@@ -43,7 +43,7 @@ pub struct EtcdRevisions {
     names: BTreeMap<String, History>,
     /// The maps by the ids of their namespaces, including those in the trash.
     maps: BTreeMap<u32, RevisionMap>,
-    /// The highest `seen` of the names that were removed.
+    /// The `seen` of every name that is not listed.
     forgotten: u64,
 }
 
@@ -101,11 +101,9 @@ impl EtcdRevisions {
     pub fn follow(&mut self, topology: &Topology, cluster: Option<String>) {
         let exists = |id: u32| topology.namespaces().get(NamespaceId::new(id)).is_some();
         self.maps.retain(|&id, _| exists(id));
-        if self.cluster.is_some() && self.cluster != cluster {
-            let margin = Self::margin(Generation::DEFAULT_MARGIN);
-            for history in self.names.values_mut() {
-                history.seen += margin;
-            }
+        // The survivors may have no register, or that of a standalone node, although the lost cluster had one.
+        if self.cluster != cluster && (self.cluster.is_some() || topology.was_recovered()) {
+            self.skip_all_names();
         }
         self.cluster = cluster;
         if self.names.len() > self.maps.len() + FORMER_NAMES_MAX {
@@ -119,7 +117,7 @@ impl EtcdRevisions {
         }
     }
 
-    /// Accounts for a start from a checkpoint, after which the original node may have used any name.
+    /// Accounts for a lost cluster, or for the original of a checkpoint, which may have used any name.
     pub(crate) fn skip_all_names(&mut self) {
         let margin = Self::margin(Generation::DEFAULT_MARGIN);
         self.forgotten += margin;

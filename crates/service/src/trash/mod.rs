@@ -31,7 +31,8 @@ impl DroppedNamespaces<'_> {
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACE_PROTECTED`,
     /// `NAMESPACES_EXHAUSTED`, `PARAMETER_INVALID`, `UPGRADE_REQUIRED`, `CHANGED_MEANWHILE`,
-    /// `CLUSTER_UNDECIDED`, or `UNAVAILABLE` if a shard cannot renew its generation in time.
+    /// `CLUSTER_UNDECIDED`, `CLUSTER_REFUSED` if the new name may have issued the revisions of the keys, or
+    /// `UNAVAILABLE` if a shard cannot renew its generation in time.
     pub async fn undrop(
         self,
         context: &RequestContext<'_>,

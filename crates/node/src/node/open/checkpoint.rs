@@ -10,9 +10,8 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::iter;
 
-use ringwood_control::topology::{Feature, Generation, GenerationFloors, Topology};
+use ringwood_control::topology::{Feature, Generation, Topology};
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::{LOG_KEYSPACE, Store};
 use ringwood_types::NamespaceId;
@@ -22,9 +21,6 @@ use crate::error::NodeError;
 use crate::namespace::EtcdRevisions;
 
 const REGISTER: &str = "store";
-/// The number of generations that the original node may have used. One restore alone takes the default margin
-/// and one more, so this allows for a restore and the default margin beyond it.
-const MARGIN: u16 = 2 * Generation::DEFAULT_MARGIN + 1;
 
 impl Node {
     /// Durably raises the strong namespaces and the floors of all names, if this is the first start of a
@@ -105,13 +101,16 @@ impl Node {
     }
 }
 
-/// Takes every name, and every strong namespace that is not in `kept`, beyond the [`MARGIN`].
+/// Takes every name, and every strong namespace that is not in `kept`, beyond [`Generation::LOST_CLUSTER_MARGIN`].
 fn skip_generations(before: Topology, kept: &BTreeSet<NamespaceId>) -> Topology {
     let highest = before.groups().highest_generation();
-    let next = highest.after(MARGIN).unwrap_or(Generation::LAST);
+    let next = highest
+        .after(Generation::LOST_CLUSTER_MARGIN)
+        .unwrap_or(Generation::LAST);
     let floor = Generation::new(next.get() - 1).max(highest);
     // The original node may have dropped a namespace under any name.
-    let floors = GenerationFloors::infer(iter::empty(), NamespaceId::MAX, floor);
+    let mut floors = before.floors();
+    floors.skip(floor, 0);
     let ids = BTreeSet::from_iter(before.groups().iter().map(|group| group.id.namespace));
     let mut after = before.with_floors(&floors).with_groups(&[], next);
     for &id in ids.difference(kept) {

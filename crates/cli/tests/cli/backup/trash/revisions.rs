@@ -1,5 +1,7 @@
 //! The revisions and fencing tokens of a name only rise, whichever namespace has it (`floors-2`).
 
+mod successors;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_env::SeededRandom;
@@ -55,11 +57,29 @@ fn lock(node: &Server, name: &str, key: &str) -> (u64, u64) {
     (number(&lease["lease"]), number(&lock["token"]))
 }
 
+/// Writes a key through the etcd port at `url`, and returns the revision that its clients see.
+fn etcd_put(url: &str) -> u64 {
+    let mut reply = None;
+    wait_until("the port serves", || {
+        reply = http::call(
+            "POST",
+            url,
+            "/v3/kv/put",
+            r#"{"key":"aw==","value":"dg=="}"#,
+        )
+        .ok();
+        reply.is_some()
+    });
+    number(&serde_json::from_str::<Value>(&reply.unwrap()).unwrap()["header"]["revision"])
+}
+
 /// What the clients of the names have seen, and what the present namespaces must contain.
 #[derive(Default)]
 struct Clients {
     /// The last revision of each key under each name.
     revisions: BTreeMap<(&'static str, String), u64>,
+    /// The uid of the namespace that has issued a revision of the key `k0` under a name.
+    issuers: BTreeMap<(&'static str, u64), String>,
     leases: BTreeSet<(&'static str, u64)>,
     /// The last value that was written, by the uid of the namespace.
     values: BTreeMap<String, String>,
@@ -73,9 +93,14 @@ impl Clients {
             return;
         };
         let value = self.steps.len().to_string();
-        let earlier = self
-            .values
-            .insert(namespace["uid"].to_string(), value.clone());
+        let uid = namespace["uid"].to_string();
+        let earlier = self.values.insert(uid.clone(), value.clone());
+        if earlier.is_some() {
+            // A compare-and-set of another namespace's client must not match the key.
+            let stored = number(&call(node, "GET", &format!("{path}/kv/k0"), "")["revision"]);
+            let issuer = self.issuers.entry((name, stored)).or_insert(uid.clone());
+            assert_eq!(*issuer, uid, "{name} repeats {stored}: {:#?}", self.steps);
+        }
         for key in (0..KEYS).map(|key| format!("k{key}")) {
             if let Some(earlier) = &earlier {
                 let stored = call(node, "GET", &format!("{path}/raw/{key}"), "");
@@ -84,6 +109,8 @@ impl Clients {
             let put = call(node, "PUT", &format!("{path}/kv/{key}"), &value);
             self.see(name, key, number(&put["revision"]));
         }
+        let written = self.revisions[&(name, "k0".to_owned())];
+        self.issuers.insert((name, written), uid);
         let (lease, token) = lock(node, name, "lock");
         self.see(name, "lock".to_owned(), token);
         assert!(self.leases.insert((name, lease)), "{:#?}", self.steps);
@@ -125,7 +152,7 @@ fn random_command(random: &SeededRandom, node: &Server) -> Option<String> {
 }
 
 /// Runs random commands through random nodes, and restarts a node now and then.
-fn check_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usize) {
+fn run_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usize) -> Clients {
     let random = SeededRandom::new(seed);
     let mut clients = Clients::default();
     for name in NAMES {
@@ -151,8 +178,12 @@ fn check_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usi
             }
         }
     }
+    clients
+}
+
+fn check_random_history(site: &Site, nodes: &mut [Server], seed: u64, steps: usize) {
+    let steps = run_random_history(site, nodes, seed, steps).steps;
     for kind in ["namespace create", "namespace undrop", "restore"] {
-        let steps = &clients.steps;
         assert!(steps.iter().any(|one| one.starts_with(kind)), "{steps:#?}");
     }
 }
@@ -210,6 +241,48 @@ fn revision_and_lease_of_a_dropped_namespace_match_nothing_in_its_successor() {
 
 #[test]
 #[ignore = "slow"]
+fn floors_3_undrop_refuses_a_name_that_has_issued_the_same_revisions() {
+    let site = Site::new();
+    let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
+    let start = |name: &str| {
+        site.run(&node, &format!("namespace create {name} --mode strong"));
+        let put = call(&node, "PUT", &format!("/v1/namespaces/{name}/kv/key"), name);
+        site.run(&node, &format!("namespace drop {name} --yes"));
+        number(&put["revision"])
+    };
+    assert_eq!(start("a"), start("b"));
+    site.fails(&node, "namespace undrop a --as b", 4, "ringwood mirror");
+    site.run(&node, "namespace undrop b");
+    let replace = "namespace undrop a --as b --replace --yes";
+    site.fails(&node, replace, 4, "ringwood mirror");
+    assert_eq!(site.run(&node, "-n b get key").out, "b");
+
+    // A namespace can be inspected under an unused name, and then replace its successor.
+    for command in [
+        "create a --mode strong",
+        "undrop a --as old",
+        "drop old --yes",
+        "undrop old --as a --replace --yes",
+    ] {
+        site.run(&node, &format!("namespace {command}"));
+    }
+    assert_eq!(site.run(&node, "-n a get key").out, "a");
+}
+
+/// A restore under another name keeps the ids of the leases.
+#[test]
+fn two_namespaces_grant_different_leases_at_the_same_revision() {
+    let site = Site::new();
+    let node = Server::start_with(&site.path("node"), &["--partitions=8"]);
+    let [first, second] = NAMES.map(|name| {
+        site.run(&node, &format!("namespace create {name} --mode strong"));
+        lock(&node, name, "lock")
+    });
+    assert_ne!(first.0, second.0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn undrop_renews_the_shards_while_a_voter_is_down() {
     let site = Site::new();
     let [first, second, mut third] = start_nodes(site.directory.path(), "8", &[]);
@@ -248,18 +321,6 @@ fn checkpoint_continues_above_the_later_generations_of_its_original() {
         let flags = ["--partitions=8", "--etcd-listen", &etcd];
         let node = Server::start_with(&site.path(name), &flags);
         (node, format!("http://{etcd}"))
-    };
-    let etcd_put = |url: &str| {
-        let put = || {
-            http::call(
-                "POST",
-                url,
-                "/v3/kv/put",
-                r#"{"key":"aw==","value":"dg=="}"#,
-            )
-        };
-        wait_until("the port serves", || put().is_ok());
-        number(&serde_json::from_str::<Value>(&put().unwrap()).unwrap()["header"]["revision"])
     };
     let data = site.path("node");
     let (node, etcd) = start("node");

@@ -33,11 +33,18 @@ impl Topology {
     /// it takes `name`, if it needs a renewal. A present holder of the name counts as a former one.
     ///
     /// # Errors
-    /// [`Refused::GenerationsExhausted`].
+    /// [`Refused::RevisionsWouldRepeat`] if no renewal helps, or [`Refused::GenerationsExhausted`].
     pub fn renewal_for(&self, id: NamespaceId, name: &str) -> Result<Option<Generation>, Refused> {
         let holder = self.namespaces.named(name).map(|one| one.id);
         let floors = holder.and_then(|holder| self.floors_after_release(holder));
         let floors = floors.unwrap_or_else(|| self.floors());
+        let hidden = self.namespaces.get(id);
+        let former_name = hidden.and_then(|one| one.name.split('~').next());
+        if self.groups.home_of(id).is_some()
+            && former_name.is_some_and(|former| floors.may_repeat(id, former, name))
+        {
+            return Err(Refused::RevisionsWouldRepeat);
+        }
         let floor = floors.get(name);
         let floor = floor.filter(|_| !floors.was_last_holder(name, id));
         floor
