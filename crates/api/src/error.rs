@@ -54,6 +54,8 @@ pub enum Reason {
     StoresSets,
     /// The quota is full, and past versions count towards it.
     KeepsVersions,
+    /// The node is empty and has no seeds. It waits for another node, or for `ringwood init`.
+    AwaitsInit,
 }
 
 impl Reason {
@@ -67,6 +69,7 @@ impl Reason {
             Self::NeedsSets => "needs_sets",
             Self::StoresSets => "stores_sets",
             Self::KeepsVersions => "keeps_versions",
+            Self::AwaitsInit => "awaits_init",
         }
     }
 }

@@ -25,6 +25,8 @@ use crate::config::target::Target;
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const USE_STRONG: &str = "`ringwood namespace create NAME --mode strong` creates a strong namespace; \
                           select it with --namespace";
+const FOUND_CLUSTER: &str = "for a new cluster, start a second node with --join, or run `ringwood init DIR` \
+                             on this node; if this node has lost its disk, start the other members";
 const MAX_STALE: &str = "parameter \"max_stale_ms\"";
 
 /// Adds a [`Restated`] to `error` if the command line allows a better message.
@@ -147,6 +149,7 @@ impl CommandLine<'_> {
                 Some(detail.split_once("; ")?.0.into()),
                 problem.help()?.into(),
             ),
+            Code::Unavailable if is(Reason::AwaitsInit) => (None, FOUND_CLUSTER.into()),
             Code::KeyNotFound => (None, self.find_elsewhere()?),
             _ => return None,
         };
@@ -161,7 +164,9 @@ impl CommandLine<'_> {
         let reason = detail
             .trim_start_matches(&format!("policy {field}: "))
             .replace("this field", "this option")
-            .replace("omit it for no limit", "use `none` for no limit");
+            .replace("clear it", "pass `none`")
+            // A server before 0.20.0 has this wording.
+            .replace("omit it", "pass `none`");
         Some(format!("--{}: {reason}", id.replace('_', "-")))
     }
 

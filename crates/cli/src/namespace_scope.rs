@@ -2,7 +2,8 @@
 //!
 //! `--namespace` is a global option, so clap accepts it for every command. Its variable, which `use` at
 //! the prompt also sets, is easily forgotten. A user must not believe that either limits a command if it
-//! does not. Commands that only report, or that name their own subject, are not checked.
+//! does not. A command that names its own namespace ignores the variable, and refuses an option that names
+//! another one. Commands that only report are not checked.
 
 use anyhow::Result;
 use clap::ArgMatches;
@@ -38,6 +39,9 @@ const WITH_OWN_DEFAULT: &[&str] = &[
     "import redis",
 ];
 
+/// The ids of the arguments with which `namespace` commands and `mirror` name their namespaces.
+const SUBJECTS: &[&str] = &["name", "new_name", "source", "destination"];
+
 /// Checks the selected namespace against the command.
 ///
 /// # Errors
@@ -66,10 +70,23 @@ fn refuse_option(command: &str, options: &ArgMatches, namespace: &str) -> Option
         _ if WITH_OWN_DEFAULT.contains(&command) && namespace == DEFAULT_NAMESPACE => {
             "would use the namespaces of Redis or etcd instead of `default`"
         }
+        _ if names_other_namespace(command, options, namespace) => {
+            &format!("names another namespace than --namespace {namespace}")
+        }
         _ => return None,
     };
     let error = UsageError::new(format!("`{command}` {problem}, so nothing was done"));
     Some(error.with_help("omit --namespace if you want that"))
+}
+
+/// Returns whether the command has namespaces as its arguments, and `namespace` is none of them.
+fn names_other_namespace(command: &str, options: &ArgMatches, namespace: &str) -> bool {
+    if command != "mirror" && !command.starts_with("namespace ") {
+        return false;
+    }
+    let subjects = SUBJECTS.iter();
+    let named = Vec::from_iter(subjects.filter_map(|id| options.try_get_one::<String>(id).ok()?));
+    !named.is_empty() && named.iter().all(|name| *name != namespace)
 }
 
 /// A restore or a token does not follow the variable either, because it would silently cover too little.

@@ -25,7 +25,7 @@ An error response has the content type `application/problem+json` (RFC 9457):
 | `request_id` | The id in the `X-Request-Id` header and in the server log. |
 | `outcome` | Only for writes: whether the write took effect. |
 | `parameter` | Optional: the query parameter or the field that was rejected. |
-| `reason` | Optional: a stable name for the cause, where a code has several. `needs_strong`, `needs_eventual`, `needs_counters` and `needs_sets` name the namespace that the request needs. `stores_sets` rejects a plain value in a namespace of sets. `keeps_versions` means that past versions count towards a full quota. Later releases may add names. |
+| `reason` | Optional: a stable name for the cause, where a code has several. `needs_strong`, `needs_eventual`, `needs_counters` and `needs_sets` name the namespace that the request needs. `stores_sets` rejects a plain value in a namespace of sets. `keeps_versions` means that past versions count towards a full quota. `awaits_init` means that an empty node waits for another node or for `ringwood init`. Later releases may add names. |
 
 A request that is not valid HTTP gets status 400, 414 or 431 without a body.
 

@@ -352,9 +352,10 @@ async fn open_behind(
 ) -> Result<Result<Option<(Node, Option<Joining>)>>, BindError> {
     let clients = listener.address();
     let opening = open(config.clone(), member.cloned(), clients, is_new, &mut stop);
-    let opened = match member.is_some_and(|member| is_new || !member.join.is_empty()) {
-        true => listener.answer_probes_during(opening).await?,
-        false => opening.await,
+    let opened = match member {
+        Some(member) if !member.join.is_empty() => listener.answer_probes_during(opening).await?,
+        Some(_) if is_new => listener.answer_probes_as_first_node(opening).await?,
+        _ => opening.await,
     };
     if is_new || member.is_none() || !opened.as_ref().is_err_and(full_disk::is_cause) {
         return Ok(opened);

@@ -10,6 +10,46 @@ fn small_node(site: &Site, name: &str) -> Server {
 }
 
 #[test]
+fn namespace_option_must_agree_with_the_arguments() {
+    let site = Site::new();
+    let node = small_node(&site, "node");
+    site.run(&node, "-n keep namespace create keep");
+    for command in [
+        "namespace drop keep --yes",
+        "namespace create other",
+        "namespace set keep --default-ttl 1s --yes",
+        "namespace split keep",
+        "namespace home keep all",
+        "namespace undrop keep --as other",
+        "namespace purge keep --yes",
+        "mirror default keep",
+    ] {
+        let command = format!("-n staging {command}");
+        site.fails(&node, &command, 2, "omit --namespace");
+    }
+    let mut drop = node.command(&["namespace", "drop", "keep", "--yes"]);
+    run(drop.env("RINGWOOD_NAMESPACE", "staging")).assert_ok();
+    site.run(&node, "-n other namespace undrop keep --as other");
+}
+
+#[test]
+fn zero_for_an_optional_limit_is_refused_with_the_remedy_none() {
+    let site = Site::new();
+    let node = small_node(&site, "node");
+    site.run(&node, "namespace create a --mode strong");
+    for option in [
+        "keep-changes 0",
+        "keep-versions 0",
+        "default-ttl 0",
+        "value-len-max 0",
+        "bytes-max 0",
+    ] {
+        let command = format!("namespace set a --yes --{option}");
+        site.fails(&node, &command, 2, "pass `none`");
+    }
+}
+
+#[test]
 fn selected_namespace_stops_a_command_for_all_namespaces() {
     let site = Site::new();
     let node = small_node(&site, "node");

@@ -89,6 +89,9 @@ fn init_lets_a_waiting_node_found_a_cluster_and_does_not_outlive_the_disk() {
     wipe(&mut node, directory.path());
     node.begin_restart();
     assert_waits(&node);
+    let refused = node.run(&["get", "k"]);
+    refused.assert_exit(5, "run `ringwood init DIR`");
+    assert!(!refused.err.contains("try again"), "{refused:?}");
     init().assert_ok();
     node.wait_until_ready();
     must(&node, "put k v");

@@ -79,7 +79,7 @@ policy_fields! {
     #[serde(skip_serializing_if = "is_default")]
     keep_versions_seconds: Option<u64> = None, change(Option<u64>) {
         kind: Seconds, scope: Strong, feature: Some(Feature::PastVersions),
-        range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); omit it to keep no versions")),
+        range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); clear it to keep no versions")),
     }
 
     /// How long the change feed can continue a cursor, in seconds. By default, an eventual namespace has
@@ -87,7 +87,7 @@ policy_fields! {
     #[serde(skip_serializing_if = "is_default")]
     keep_changes_seconds: Option<u64> = None, change(Option<u64>) {
         kind: Seconds, feature: Some(Feature::ChangeReads),
-        range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); omit it to keep no changes")),
+        range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); clear it to keep no changes")),
     }
 
     // A stored policy always has 1, and the API substitutes the cluster's value (decision 63).
@@ -115,7 +115,7 @@ policy_fields! {
         kind: Seconds, access: Tenant,
         range: Some((
             1..=TTL_SECONDS_MAX.unsigned_abs(),
-            "must be from 1 to 3155760000 seconds (100 years); omit it for no expiry",
+            "must be from 1 to 3155760000 seconds (100 years); clear it for no expiry",
         )),
     }
 
@@ -145,21 +145,21 @@ policy_fields! {
     /// The maximum size of a value, in bytes. By default, the limit of the node applies.
     value_len_max: Option<u64> = None, change(Option<u64>) {
         kind: Bytes,
-        range: Some((1..=u64::MAX, "must be at least 1; omit it to use the node's limit")),
+        range: Some((1..=u64::MAX, "must be at least 1; clear it to use the node's limit")),
     }
 
     /// The rate limit. Each item of a batch counts as one request, and bursts of one second's worth
     /// are allowed. By default, there is no limit.
     requests_per_second: Option<u64> = None, change(Option<u64>) {
         kind: Rate,
-        range: Some((1..=REQUESTS_PER_SECOND_MAX, "must be from 1 to 1000000000; omit it for no limit")),
+        range: Some((1..=REQUESTS_PER_SECOND_MAX, "must be from 1 to 1000000000; clear it for no limit")),
     }
 
     /// The approximate storage quota, in bytes. Puts are rejected once it is reached. By default,
     /// there is no quota.
     bytes_max: Option<u64> = None, change(Option<u64>) {
         kind: Bytes,
-        range: Some((1..=u64::MAX, "must be at least 1; omit it for no limit")),
+        range: Some((1..=u64::MAX, "must be at least 1; clear it for no limit")),
     }
 
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.

@@ -13,7 +13,8 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response};
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Reason};
+use ringwood_service::ServiceError;
 use ringwood_service::tls::ClientProtocol;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
@@ -30,6 +31,8 @@ use crate::net::fixed_response;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const DETAIL: &str =
     "this node is starting or is waiting to join its cluster; its log has the reason";
+const FIRST_NODE_DETAIL: &str = "this node has an empty data directory and no --join, so it waits \
+    for a second node, for its former cluster or for `ringwood init`";
 
 impl BoundListener {
     /// Runs `startup` and answers health probes meanwhile. Afterwards, new connections wait until a
@@ -53,12 +56,34 @@ impl BoundListener {
         reason: &'static str,
         startup: impl Future<Output = T>,
     ) -> Result<T, BindError> {
+        let error = ServiceError::new(Code::Unavailable, reason);
+        self.refuse_requests_during(error, startup).await
+    }
+
+    /// Like [`Self::answer_probes_during`], for an empty node without seeds, which may wait for an operator.
+    ///
+    /// # Errors
+    /// Fails if the port cannot start listening. `startup` has then not run.
+    pub async fn answer_probes_as_first_node<T>(
+        &self,
+        startup: impl Future<Output = T>,
+    ) -> Result<T, BindError> {
+        let error = ServiceError::new(Code::Unavailable, FIRST_NODE_DETAIL);
+        self.refuse_requests_during(error.with_reason(Reason::AwaitsInit), startup)
+            .await
+    }
+
+    async fn refuse_requests_during<T>(
+        &self,
+        error: ServiceError,
+        startup: impl Future<Output = T>,
+    ) -> Result<T, BindError> {
         let address = self.address();
         let listener = self.listen_on_duplicate();
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
             result = startup => Ok(result),
-            never = accept(listener, &self.config, reason) => never,
+            never = accept(listener, &self.config, error) => never,
         }
     }
 
@@ -71,7 +96,7 @@ impl BoundListener {
     }
 }
 
-async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static str) -> ! {
+async fn accept(listener: TcpListener, config: &ServerConfig, error: ServiceError) -> ! {
     let mut connections = Connections::default();
     loop {
         while connections.0.try_join_next().is_some() {}
@@ -86,9 +111,10 @@ async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static s
             continue;
         }
         let acceptor = Acceptor::new(config);
+        let error = error.clone();
         connections.0.spawn(async move {
             if let Some((stream, _)) = acceptor.open(socket, client, ClientProtocol::Http).await {
-                fixed_response::serve(stream, move |request, id| respond(request, id, reason))
+                fixed_response::serve(stream, move |request, id| respond(request, id, &error))
                     .await;
             }
         });
@@ -108,11 +134,11 @@ impl Drop for Connections {
 fn respond(
     request: &Request<Incoming>,
     request_id: &str,
-    reason: &'static str,
+    error: &ServiceError,
 ) -> Response<ResponseBody> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     if !is_read || request.uri().path() != "/livez" {
-        return Problem::new(Code::Unavailable, reason).into_response(request_id, !is_read);
+        return Box::<Problem>::from(error.clone()).into_response(request_id, !is_read);
     }
     let mut response = Response::new(ResponseBody::from(Bytes::from_static(b"ok\n")));
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
