@@ -13,6 +13,7 @@
 //! | `follow` | Applies the pages of the change feed |
 //! | `compare` | Walks both sides, and corrects the differences |
 //! | `delivered` | The keys that a walk leaves to the feed |
+//! | `losses` | Names what has not been copied |
 //! | `monitor` | Prints the status, and ends a mirror whose requests hang |
 //!
 //! # Invariants
@@ -27,6 +28,7 @@ mod delivered;
 mod fit;
 mod follow;
 mod identity;
+mod losses;
 mod monitor;
 mod side;
 mod write;
@@ -49,6 +51,7 @@ use self::identity::JournalLock;
 use self::monitor::{Monitor, Phase, Status};
 use self::side::Side;
 use super::journal::{Progress, ProgressFile};
+use super::loss::LossArgs;
 
 /// The arguments of `mirror`, apart from those that reach the destination's cluster.
 #[derive(Args, Debug)]
@@ -76,6 +79,8 @@ pub struct Mirror {
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
+    loss: LossArgs,
+    #[command(flatten)]
     retry: RetryArgs,
 }
 
@@ -89,6 +94,8 @@ struct Job<'a> {
     /// Whether a walk may delete the keys that the source lacks (`mirror-2`).
     may_delete: bool,
     delivered: Delivered,
+    /// The first key with a lease that the latest walk has left out.
+    first_leased: Option<Vec<u8>>,
     format: Format,
     status: Status,
     monitor: &'a Monitor,
@@ -162,6 +169,7 @@ impl Mirror {
             progress,
             may_delete: is_empty || self.replace,
             delivered: Delivered::default(),
+            first_leased: None,
             format,
             status: Status::default(),
             monitor,
@@ -186,13 +194,17 @@ impl Job<'_> {
         }
         let differences = self.walk(Phase::Comparing)?;
         let is_equal = differences == Differences::default();
-        if is_equal && !self.args.follow {
+        let losses = self.find_losses()?;
+        // After a loss that is not accepted, the journal lets the user repeat the command.
+        let is_accepted = losses.iter().all(|(kind, _)| self.args.loss.allows(*kind));
+        if is_equal && is_accepted && !self.args.follow {
             self.journal.finish()?;
         }
         self.status.equal = Some(is_equal);
         self.report(Phase::Done)?;
         self.explain(differences);
-        Ok(match is_equal {
+        self.report_losses(&losses);
+        Ok(match is_equal && is_accepted {
             true => Outcome::Done,
             false => Outcome::Partial,
         })

@@ -94,6 +94,8 @@ impl Job<'_> {
             }
         }
         self.check_destination()?;
+        self.status.leased = source.scan.leased;
+        self.first_leased = source.scan.first_leased;
         self.delivered = Delivered::default();
         self.progress.last_key = None;
         self.progress.needs_comparison = false;

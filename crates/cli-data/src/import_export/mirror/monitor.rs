@@ -36,6 +36,8 @@ pub(super) struct Status {
     pub(super) copied: u64,
     pub(super) deleted: u64,
     pub(super) compared: u64,
+    /// The keys with a lease that the latest walk has left out.
+    pub(super) leased: u64,
     /// The lag of the latest page that the destination has acknowledged, and when that page arrived.
     #[serde(skip)]
     pub(super) lag: Option<(Duration, Instant)>,
@@ -189,7 +191,11 @@ impl Line {
             (Phase::Following, Some(lag)) => format!("following: {written}, lag {lag} s"),
             (Phase::Comparing, _) => format!("comparing: {compared} keys"),
             (Phase::Done, _) if status.equal == Some(true) => {
-                format!("both sides are equal: {written}, {compared} compared")
+                let subject = match status.leased {
+                    0 => "both sides",
+                    _ => "the keys without a lease",
+                };
+                format!("{subject} are equal: {written}, {compared} compared")
             }
             (Phase::Done, _) => format!("the sides differed: {written}, {compared} compared"),
         }

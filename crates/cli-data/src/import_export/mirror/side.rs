@@ -80,6 +80,12 @@ impl Side {
         Ok(self.retry.run(describe)?.uid.clone())
     }
 
+    /// Returns the present policy, which may have changed since the start of the run.
+    pub(super) fn fetch_policy(&self) -> Result<Policy> {
+        let describe = || self.client.admin().namespace(self.name()).wait();
+        Ok(self.retry.run(describe)?.policy.clone())
+    }
+
     pub(super) fn is_strong(&self) -> bool {
         self.policy.mode == "strong"
     }
@@ -216,17 +222,34 @@ pub(super) struct Scan<'a> {
     pages: Pages<'a>,
     /// Only a scan of the past skips keys, so this stays empty.
     summary: Summary,
+    /// The number of keys with a lease that the scan has left out, and the first of them.
+    pub(super) leased: u64,
+    pub(super) first_leased: Option<Vec<u8>>,
 }
 
 impl<'a> Scan<'a> {
     fn new(pages: Pages<'a>) -> Self {
         let summary = Summary::start(Format::Json, "keys");
-        Self { pages, summary }
+        Self {
+            pages,
+            summary,
+            leased: 0,
+            first_leased: None,
+        }
     }
 
-    /// Returns the next non-empty page, or `None` at the end.
+    /// Returns the next non-empty page without the keys of leases, or `None` at the end.
     pub(super) fn next_page(&mut self) -> Result<Option<Vec<EntryReply>>> {
-        self.pages.next(&mut self.summary)
+        while let Some(mut page) = self.pages.next(&mut self.summary)? {
+            for entry in page.extract_if(.., |entry| entry.lease.is_some()) {
+                self.leased += 1;
+                self.first_leased.get_or_insert(key_of(&entry)?);
+            }
+            if !page.is_empty() {
+                return Ok(Some(page));
+            }
+        }
+        Ok(None)
     }
 }
 

@@ -92,6 +92,31 @@ fn copy_keeps_values_types_and_expiry_times_in_both_directions() {
 }
 
 #[test]
+fn leases_and_limits_are_losses_until_they_are_accepted_or_corrected() {
+    let (directory, node) = Server::temporary();
+    let mirror = |words| run(&mut mirror(&node, directory.path(), words));
+    must(
+        &node,
+        "namespace create from --mode strong --default-ttl 1h",
+    );
+    must(&node, "namespace create to");
+    let lease = must(&node, "-n from lease grant 1h --for-key lock").out;
+    must(
+        &node,
+        &format!("-n from put lock me --lease {}", lease.trim()),
+    );
+    must(&node, "-n from put plain v");
+
+    let first = mirror("from to");
+    first.assert_exit(6, "left out: 1, such as lock");
+    first.assert_stderr("the keys without a lease are equal");
+    mirror("from to --allow-loss leases").assert_exit(6, "lacks: --default-ttl");
+    must(&node, "namespace set to --default-ttl 2h");
+    mirror("from to --allow-loss leases").assert_exit(0, "such as lock");
+    assert_eq!(must(&node, "-n to keys").out, "plain\n");
+}
+
+#[test]
 fn mirror_2_keys_of_the_destination_go_only_with_replace() {
     let (directory, node) = Server::temporary();
     let mirror = |words| run(&mut mirror(&node, directory.path(), words));
