@@ -104,7 +104,8 @@ pub async fn restore_partition(
             let before = tally;
             tally.expired += expired;
             tally.keys += batch.iter().filter(|one| one.key.row.is_none()).count() as u64;
-            tally.bytes += bytes;
+            let data = batch.iter().filter(|one| !one.key.is_of_lease());
+            tally.bytes += data.map(Record::bytes).sum::<u64>();
             replicas.pace(bytes).await?;
             match tables.offer(namespace, &batch, is_last, before).await {
                 Loaded::Taken => continue,
