@@ -93,7 +93,7 @@ impl RequestBody {
             expects_continue: headers.expect.is_some(),
             given_up: false,
             is_grpc: false,
-            digests: headers.with_digests.map(Digests::of),
+            digests: headers.with_digests.map(|all| Box::new(Digests::of(all))),
         }
     }
 

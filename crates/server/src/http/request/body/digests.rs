@@ -45,8 +45,8 @@ enum Algorithm {
 impl Digests {
     /// Prepares the verification of the digests in `headers`, and of those that `Trailer` announces.
     #[cold]
-    pub(super) fn of(headers: &HeaderMap) -> Box<Self> {
-        let mut digests = Box::<Self>::default();
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        let mut digests = Self::default();
         digests.invalid = digests.add(headers).err();
         // A trailer names its algorithm only after the body.
         let needs_all = members(headers, header::TRAILER.as_str())
