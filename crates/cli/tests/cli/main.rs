@@ -14,6 +14,7 @@ mod cluster;
 mod cold_data;
 mod commands;
 mod config;
+mod copies;
 mod csv;
 mod damage;
 mod data_dir;
