@@ -1,6 +1,6 @@
 //! The floors of names, and the renewals that take a dropped namespace above them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_control::topology::{
     Command, Generation, GenerationFloors, Group, Home, NewNamespace, Refused, RegionId,
@@ -101,7 +101,7 @@ fn random_command(chance: &mut Chance, topology: &Topology) -> Option<Command> {
         5..8 => undrop(topology, dropped?, name),
         8..10 => Command::BeginRenewal {
             namespace: dropped?,
-            generation: topology.renewal_for(dropped?, name).unwrap()?,
+            generation: topology.renewal_for(dropped?, name).ok()??,
         },
         10..13 => finish_renewal(groups.iter().find(|one| one.renewal.is_some())?),
         13 => Command::ForceGroup {
@@ -123,6 +123,9 @@ fn floors_2_every_holder_of_a_name_exceeds_all_earlier_ones() {
         cluster.must(set_period(1));
         // For each name, its last strong holder and the highest generation of all holders.
         let mut seen = BTreeMap::<String, (NamespaceId, Generation)>::new();
+        // The generations in which each namespace has served, and the holder that each name had in them.
+        let mut served = BTreeSet::<(NamespaceId, Generation)>::new();
+        let mut issuers = BTreeMap::<(String, Generation), NamespaceId>::new();
         for _ in 0..400 {
             let Some(command) = random_command(&mut chance, &cluster.topology) else {
                 continue;
@@ -138,6 +141,11 @@ fn floors_2_every_holder_of_a_name_exceeds_all_earlier_ones() {
                 let Some(highest) = generations().max() else {
                     continue;
                 };
+                served.extend(generations().map(|generation| (one.id, generation)));
+                for &(id, generation) in served.iter().filter(|(id, _)| *id == one.id) {
+                    let issuer = issuers.entry((one.name.clone(), generation)).or_insert(id);
+                    assert_eq!(*issuer, id, "floors-3, seed {seed}: {command:?}");
+                }
                 if let Some((holder, floor)) = seen.insert(one.name.clone(), (one.id, highest))
                     && holder != one.id
                 {
@@ -152,7 +160,7 @@ fn floors_2_every_holder_of_a_name_exceeds_all_earlier_ones() {
         let decoded = Topology::from_snapshot(&cluster.topology.to_snapshot()).unwrap();
         assert_eq!(decoded.groups(), cluster.topology.groups());
     }
-    assert!(returns > 100, "{returns}");
+    assert!(returns > 25, "{returns}");
 }
 
 #[test]
@@ -206,6 +214,22 @@ fn upgrade_and_recovery_cover_the_names_whose_past_is_unknown() {
         .survived_by(node(1), ClusterId::new(9), 1, 16);
     let unused = recovered.unwrap().floors().first_unused("unknown");
     assert_eq!(unused, Ok(Generation::new(18)));
+}
+
+#[test]
+fn floors_3_recovery_keeps_the_names_that_had_a_strong_holder() {
+    let mut cluster = Cluster::new(1);
+    cluster.must(set_period(1));
+    let [first, second] = ["a", "b"].map(|name| create_strong(&mut cluster, name).0);
+    cluster.must(drop_new(first));
+    cluster.must(drop_new(second));
+    let recovered = (cluster.topology.clone()).survived_by(node(1), ClusterId::new(9), 1, 16);
+    for topology in [cluster.topology, recovered.unwrap()] {
+        let refused = Err(Refused::RevisionsWouldRepeat);
+        assert_eq!(topology.renewal_for(first, "b"), refused);
+        assert_eq!(topology.renewal_for(first, "a"), Ok(None));
+        assert_eq!(topology.renewal_for(first, "unused"), Ok(None));
+    }
 }
 
 #[test]

@@ -71,11 +71,11 @@ fn slow_member_refuses_expired_keys_and_tokens() {
     wait_until("the token has expired", || {
         (run(&first, &token, &["get", "key"]).err).contains("expired")
     });
-    wait_until("the slow node hides the key", || {
-        run(&slow, &root, &["get", "key"]).code == 3
-    });
     wait_until("the slow node refuses the token", || {
         (run(&slow, &token, &["get", "key"]).err).contains("expired")
+    });
+    wait_until("the slow node hides the key", || {
+        run(&slow, &root, &["get", "key"]).code == 3
     });
 }
 

@@ -237,7 +237,6 @@ fn trust_1_every_verifier_agrees_with_openssl() {
         let rights = format!("--role admin --certificate admin --issuer {root}.crt");
         (pki.admin(&server, &format!("token create {root} {rights}"))).assert_ok();
     }
-    let mut wrong = Vec::new();
     for (case, (chain, cause)) in CHAINS.iter().enumerate() {
         let (root, leaf) = (file(case, 0), file(case, chain.len() - 1));
         let oracle = format!(
@@ -248,13 +247,10 @@ fn trust_1_every_verifier_agrees_with_openssl() {
         let client =
             Some(pki.whoami(&server, &leaf, "")).filter(|text| !text.starts_with("HTTP/1.1 200"));
         let [node, served] = pki.other_refusals(&root, &leaf);
-        for (role, refusal) in [("client", client), ("node", node), ("server", served)] {
-            if !has_cause(refusal.as_deref(), *cause) {
-                wrong.push(format!("{chain:?} as a {role}: {refusal:?}"));
-            }
-        }
+        let refusals = [("client", client), ("node", node), ("server", served)];
+        let agrees = (refusals.iter()).all(|(_, refusal)| has_cause(refusal.as_deref(), *cause));
+        assert!(agrees, "{chain:?}: {refusals:#?}");
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 /// The extensions of a root and of its intermediates, which all have one name as in a key rollover, and
