@@ -98,6 +98,7 @@ impl<'a> Attempts<'a> {
         origin.half_restored.sort_unstable();
         origin.half_restored.dedup();
         origin.etcd_revisions = report::etcd_revisions(backend, &namespaces).await?;
+        origin.highest_generation = report::highest_generation(backend);
         let settings = report::cluster_settings(backend).await;
         let point = NewPoint {
             cut,

@@ -33,7 +33,7 @@ pub(crate) struct Recover {
     #[arg(long, value_parser = path())]
     data_dir: PathBuf,
     /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
-    /// The default is 16. Raise it if this disk is old, or was already used for a recovery.
+    /// The default is 33. Raise it if this disk is old, or was already used for a recovery.
     #[arg(long, value_name = "N")]
     generation_margin: Option<u16>,
     #[command(flatten)]
