@@ -191,6 +191,7 @@ impl Cluster {
             Input::Scrubbed(result) => self.schedule(now, scheduler::Input::Scrubbed(result)),
             Input::Refilled(doubts) => self.refills.on_end(cx, now, doubts),
             Input::Purged(span) => self.schedule(now, scheduler::Input::Purged(span)),
+            Input::HandedOver(progress) => self.moves.on_handed_over(now, progress),
             Input::CleanedUp { partition, applied } => {
                 self.moves.on_cleaned_up(cx, now, partition, applied);
             }

@@ -87,6 +87,10 @@ pub enum Plant {
     IntentsReportedAsHints,
     /// A leaving data node is removed because it does not respond, although it may hold intents.
     SilentLeaverRemoved,
+    /// Rule 13: a former replica deletes its data although it may have the only copy of a write.
+    HandoverSkipped,
+    /// Rule 14: incarnations are closed while a permanently failed node may hold their writes.
+    ClosedWithoutFailedNode,
     /// The hint for another region is written in a later log record than its version.
     RegionHintWrittenLate,
     /// A hint that does not fit in the queue for another region raises no repair flag.

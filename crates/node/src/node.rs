@@ -33,7 +33,7 @@ mod uploads;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -129,6 +129,9 @@ pub(crate) struct NodeInner {
     /// The epoch and the active members of the latest committed topology. The control plane sets
     /// them before the node may serve, so they can be ahead of `view`.
     pub(crate) active_members: ArcSwap<(Epoch, Vec<NodeId>)>,
+    /// The latest epoch in which the control plane had no partition to hand over (`handover-2`), or
+    /// `u64::MAX` without a control plane.
+    pub(crate) handed_over_epoch: AtomicU64,
     /// The only peers that may reach this node's data, or `None` for all. See [`Node::admits_peer`].
     pub(crate) admitted_peers: AdmittedPeers,
     /// The peer protocol of `view`, or `u32::MAX` without a view. It is cheaper to load than the view.

@@ -8,7 +8,9 @@ pub use crate::eventual::coordinator::{
     PreparedScan, QuorumRead, QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ScanCoordinator,
     Tag,
 };
-pub use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
+pub use crate::eventual::handoff::{
+    HandoverProgress, HandoverSpan, HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff,
+};
 pub use crate::eventual::intents::{IntentBacklog, Intents};
 pub use crate::eventual::lane::{
     CallTiming, Lane, LaneInput, LaneIo, LaneRequest, LaneTiming, ReplicaCall,

@@ -213,6 +213,16 @@ impl View {
         partition.replicas.nodes() == [node] && !partition.accepts_late_writes
     }
 
+    /// Returns whether a former replica's incarnation is not closed yet, so that its writes may still
+    /// arrive.
+    ///
+    /// # Panics
+    /// As [`replicas`](Self::replicas).
+    #[must_use]
+    pub fn accepts_late_writes(&self, partition: PartitionId) -> bool {
+        self.partitions[partition.index()].accepts_late_writes
+    }
+
     /// Returns the *senior replica*, which alone applies multi-value intents (rule 25).
     ///
     /// It has the oldest incarnation of the partition. After that incarnation ends, the partition has

@@ -23,7 +23,9 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport};
 use crate::anti_entropy::scrub::ScrubOutcome;
 use crate::anti_entropy::streaming::{RefillPass, StatusRequest, StatusResponse};
-use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse};
+use crate::eventual::handoff::{
+    HandoverProgress, HandoverSpan, HintDelivery, HintDeliveryResponse,
+};
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 /// The arguments of [`Plan::within`].
@@ -168,6 +170,8 @@ pub enum Input {
     Refilled(Vec<Doubt>),
     /// The result of an [`Effect::Purge`]. Pass the default value if the purge failed.
     Purged(PurgeProgress),
+    /// The result of an [`Effect::HandOver`], or `None` if the span could not be read.
+    HandedOver(Option<HandoverProgress>),
     /// The result of an [`Effect::CleanUp`].
     CleanedUp {
         /// The partition from the effect.
@@ -281,6 +285,9 @@ pub enum Effect {
         /// Whether to compare the span with all other replicas, so that they need not scrub it.
         is_shared: bool,
     },
+    /// Send the versions that the replicas lack from one span of a partition that has moved away.
+    /// Answered by [`Input::HandedOver`]. Only one span runs at a time.
+    HandOver(Box<HandoverSpan>),
     /// Delete the data of a partition that has moved away, with
     /// [`Streaming::clean_up`](crate::Streaming::clean_up). Answered by [`Input::CleanedUp`].
     CleanUp {

@@ -3,10 +3,11 @@
 //!
 //! The topology holds the stage of every move, so each pass derives the next step from it
 //! (`next_step`), and a restart loses nothing. The joining replica drives a move; if none joins,
-//! the first remaining replica does. The leaving replica deletes its data in the last stage. A
-//! rebuilding replica proposes its own return to service. The anti-entropy scheduler streams the
-//! data.
+//! the first remaining replica does. The leaving replica deletes its data in the last stage, once
+//! the others have all its writes (`handover`). A rebuilding replica proposes its own return to
+//! service. The anti-entropy scheduler streams the data.
 
+mod handover;
 mod next_step;
 mod pacer;
 mod refills;
@@ -25,22 +26,28 @@ use super::interface::Effect;
 use super::outbox::StatusPurpose;
 use crate::anti_entropy::scheduler::{self, Scheduler};
 use crate::anti_entropy::streaming::ReplicaStatus;
+use crate::eventual::handoff::HandoverProgress;
 use crate::node::Node;
 
 pub(super) use pacer::Pacer;
 pub(super) use refills::Refills;
 pub(super) use renewal::Renewals;
 
+use handover::Handovers;
 use next_step::{NextStep, Planner, Statuses};
 
 /// The minimum time between two status requests to the same node.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a proposed command may take to appear in the topology before it is proposed again.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the last stage of a move waits for the handover. The move then ends, and the data stays as
+/// a leftover. A longer wait could block the next move, which the handover may need.
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
 /// This node's part in the current moves and rebuilds.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Moves {
+    handovers: Handovers,
     statuses: Statuses,
     /// The earliest time of the next status request to each node.
     next_request: BTreeMap<NodeId, Time>,
@@ -61,14 +68,22 @@ impl Moves {
     pub(super) fn new(node: &Node) -> Self {
         let store = &node.shared.store;
         let has_data = |id: &PartitionId| !store.status(*id).known.is_covered_by(&DotSet::new());
+        let on_disk = store.ring().partitions().iter().filter(has_data).collect();
         Self {
-            on_disk: store.ring().partitions().iter().filter(has_data).collect(),
-            ..Self::default()
+            handovers: Handovers::new(node, &on_disk),
+            statuses: Statuses::new(),
+            next_request: BTreeMap::new(),
+            proposed: BTreeMap::new(),
+            on_disk,
+            cleaning_up: BTreeSet::new(),
+            nothing_moves_in: None,
+            nothing_left_in: None,
         }
     }
 
     /// Takes the next step for each partition that is moving, or that this node is rebuilding.
     pub(super) fn advance(&mut self, cx: &mut Context, scheduler: &mut Scheduler, now: Time) {
+        self.handovers.advance(cx, now);
         let Some(topology) = cx.metadata.topology() else {
             return;
         };
@@ -106,10 +121,8 @@ impl Moves {
                         wanted.entry(node).or_default().insert(partition);
                     }
                 }
-                Some(NextStep::CleanUp) if self.cleaning_up.insert(partition) => {
-                    cx.outbox.push(Effect::CleanUp { partition });
-                }
-                Some(NextStep::CleanUp) | None => {}
+                Some(NextStep::CleanUp) => self.finish_move(cx, now, partition),
+                None => {}
             }
         }
         for (node, partitions) in wanted {
@@ -120,8 +133,9 @@ impl Moves {
         }
     }
 
-    /// Deletes data that no move cleans up: data of a move that was aborted, or that completed
-    /// while this node was marked as permanently failed.
+    /// Deletes data that no move cleans up: data of a move that was aborted, that ended before the
+    /// handover, or that completed while this node was marked as permanently failed. Call this after
+    /// [`Self::advance`].
     pub(super) fn clean_up_leftovers(&mut self, cx: &mut Context, clock_skew: &ClockSkew) {
         let topology = cx.metadata.topology();
         let Some(topology) = topology.filter(|_| cx.node.placement().is_known()) else {
@@ -145,7 +159,9 @@ impl Moves {
                 self.on_disk.insert(partition);
             } else if self.on_disk.contains(&partition) {
                 self.nothing_left_in = None;
-                if is_safe_elsewhere(at) && self.cleaning_up.insert(partition) {
+                // INVARIANT handover-1.
+                let is_handed_over = self.handovers.began(partition).is_none();
+                if is_handed_over && is_safe_elsewhere(at) && self.cleaning_up.insert(partition) {
                     tracing::info!(%partition, "deleting leftover data of a partition that other nodes hold");
                     cx.outbox.push(Effect::CleanUp { partition });
                 }
@@ -154,6 +170,7 @@ impl Moves {
     }
 
     pub(super) fn on_status(&mut self, status: ReplicaStatus) {
+        self.handovers.on_status(&status);
         // The next pass that finds a move would take this old status for a current one.
         if self.nothing_moves_in.is_some() {
             return;
@@ -177,20 +194,30 @@ impl Moves {
             return;
         };
         self.on_disk.remove(&partition);
-        let at = (cx.metadata.topology()).and_then(|topology| topology.partition(partition));
-        if let Some(transition) = at.and_then(|at| at.transition.as_ref())
-            && let Some(left) = transition.left.filter(|left| left.node == cx.me)
-            && applied >= transition.since
-        {
-            let command = Command::CleanedUp {
-                partition,
-                began: transition.began,
-                leaver: Attestation {
-                    incarnation: left.incarnation,
-                    applied,
-                },
-            };
+        if let Some(command) = end_of_move(cx, partition, applied) {
             cx.outbox.propose(now, command);
+        }
+    }
+
+    pub(super) fn on_handed_over(&mut self, now: Time, progress: Option<HandoverProgress>) {
+        self.handovers.on_span(now, progress);
+    }
+
+    /// Takes the last step of a move in which this node leaves.
+    ///
+    /// INVARIANT handover-1: the data is deleted only after the handover.
+    fn finish_move(&mut self, cx: &mut Context, now: Time, partition: PartitionId) {
+        let Some(began) = self.handovers.began(partition) else {
+            if self.cleaning_up.insert(partition) {
+                cx.outbox.push(Effect::CleanUp { partition });
+            }
+            return;
+        };
+        if now.since(began) >= HANDOVER_WAIT
+            && let Some(view) = cx.node.view()
+            && let Some(command) = end_of_move(cx, partition, view.epoch())
+        {
+            self.propose(cx, now, partition, command);
         }
     }
 
@@ -208,4 +235,19 @@ impl Moves {
         }
         cx.outbox.propose(now, command);
     }
+}
+
+/// Returns the command that ends a move which this node has left, if it has `applied` the last stage.
+fn end_of_move(cx: &Context, partition: PartitionId, applied: Epoch) -> Option<Command> {
+    let at = cx.metadata.topology()?.partition(partition)?;
+    let transition = at.transition.as_ref()?;
+    let left = transition.left.filter(|left| left.node == cx.me)?;
+    (applied >= transition.since).then_some(Command::CleanedUp {
+        partition,
+        began: transition.began,
+        leaver: Attestation {
+            incarnation: left.incarnation,
+            applied,
+        },
+    })
 }

@@ -95,6 +95,7 @@ pub fn run_effect(host: &mut impl Host, effect: Effect) {
         Effect::RequestSpace { to, number } => host.spawn(task::request_space(to, number)),
         Effect::PlanRebalance(request) => host.spawn(task::plan_rebalance(request)),
         Effect::Refill(pass) => host.spawn_transfer(task::refill(pass)),
+        Effect::HandOver(span) => host.spawn_transfer(task::hand_over(span)),
         Effect::CleanUp { partition } => host.spawn(task::clean_up(partition)),
         Effect::Purge {
             partition,

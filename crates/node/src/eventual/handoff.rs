@@ -23,6 +23,7 @@
 //! HintDeliveryResponse  flag, [one result per processed hint: count u32, flags] | watermark
 //! ```
 
+mod former_replica;
 mod submit;
 
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
 use crate::storage::hint_store::{Hint, HintBacklog};
 
+pub use former_replica::{HandoverProgress, HandoverSpan};
 pub(super) use submit::{Submitted, is_refusal_final, submit_runs};
 
 /// A request that delivers hints to their replica.

@@ -9,7 +9,7 @@ mod checkpoint;
 mod damage;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -206,6 +206,7 @@ impl Node {
                 disk_marks,
                 admitted_peers: Default::default(),
                 active_members: Default::default(),
+                handed_over_epoch: AtomicU64::new(u64::MAX),
                 view_protocol: AtomicU32::new(u32::MAX),
                 upgrade_hold: UpgradeHold::new(config.hold_upgrade, config.previous_release),
                 protections,

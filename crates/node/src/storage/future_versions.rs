@@ -12,8 +12,8 @@
 //!   node's time and the mark, even after a crash. While the mark is later than the node's time, a
 //!   write reads the stored version and takes a later timestamp.
 //! - `ahead-2`: a future timestamp affects only its own key. No clock advances to it. A write may
-//!   have such a timestamp only if its key already has a similar one, or if its dot was seen
-//!   before.
+//!   have such a timestamp only if its key already has a similar one, if its dot was seen
+//!   before, or if its origin's incarnation is retired.
 //!
 //! # Format
 //! Keyspace `system`:

@@ -198,8 +198,12 @@ impl PartitionStore {
             let held = self.latest_timestamp(guard, namespace, (partition, arrival.key), tier)?;
             // Accept a dot that was seen before: read repair may resend a version that was purged
             // here.
-            let seen = guard.seen(partition).known().clocks().seen();
-            if !is_near(time, held, skew) && !seen.covers(arrival.version.dot) {
+            let (seen, dot) = (guard.seen(partition), arrival.version.dot);
+            let is_seen = seen.known().clocks().seen().covers(dot);
+            // A retired incarnation mints no more, and no repair can pull from it. Its handover must
+            // not wait for the timestamp.
+            let is_retired = seen.retired.contains(&dot.incarnation);
+            if !is_near(time, held, skew) && !is_seen && !is_retired {
                 return Err(Rejection::Skew(skew));
             }
             guard.observe_stored(time, now);

@@ -64,6 +64,8 @@ pub(super) struct SeenClock {
     unrecorded: u64,
     pub(super) checkpoints: Checkpoints,
     pub(super) kept: KeptDeletes,
+    /// The incarnations that have ended and are not pruned yet.
+    pub(super) retired: Vec<Incarnation>,
     /// A local counter up to which `known` certainly covers all local dots.
     minted: u64,
     load: Weak<LoadWatch>,
@@ -158,6 +160,7 @@ impl SeenClock {
             unrecorded: 0,
             checkpoints: Checkpoints::open(system, partition),
             kept: KeptDeletes::open(system, partition),
+            retired: Vec::new(),
             minted: 0,
             load: Weak::new(),
         })
@@ -471,7 +474,7 @@ impl KnownClocks {
     }
 
     /// Returns the dots that are seen, may be stored, or are being written.
-    pub(super) fn all_dots(&self) -> DotSet {
+    pub(crate) fn all_dots(&self) -> DotSet {
         let mut all = DotSet::from_iter(self.arriving.iter().copied());
         all.merge(self.clocks.seen());
         all.merge(&self.maybe_stored);

@@ -350,6 +350,7 @@ impl VersionAllocator {
             db.write(&batch, Durability::Buffered)?;
         }
         state.seen.set_known(known);
+        state.seen.retired = gone.iter().map(|one| one.incarnation).collect();
         Ok(())
     }
 

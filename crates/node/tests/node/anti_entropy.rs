@@ -26,7 +26,7 @@ use crate::replacement::state;
 use crate::replicated::FIRST;
 
 /// Measured in simulation steps.
-const SECOND: usize = 200;
+pub(crate) const SECOND: usize = 200;
 
 /// Returns a cluster whose next repairs are minutes away, and the partition of "key".
 fn quiet(count: usize) -> (World, PartitionId) {
@@ -37,12 +37,12 @@ fn quiet(count: usize) -> (World, PartitionId) {
     (world, ring.partition(b"key", Routing::WholeKey))
 }
 
-fn decided(world: &World, partition: PartitionId) -> &Partition {
+pub(crate) fn decided(world: &World, partition: PartitionId) -> &Partition {
     world.topology(0).unwrap().partition(partition).unwrap()
 }
 
 /// Returns the three replicas of the partition in order, followed by the fourth machine.
-fn machines(world: &World, partition: PartitionId) -> [usize; 4] {
+pub(crate) fn machines(world: &World, partition: PartitionId) -> [usize; 4] {
     let nodes = decided(world, partition).intended();
     let place = |&at: &usize| nodes.iter().position(|&one| one == world.id(at));
     let mut all = [0, 1, 2, 3];
@@ -50,11 +50,11 @@ fn machines(world: &World, partition: PartitionId) -> [usize; 4] {
     all
 }
 
-fn must(world: &mut World, at: usize, command: Command) {
+pub(crate) fn must(world: &mut World, at: usize, command: Command) {
     world.propose(at, command).unwrap().unwrap();
 }
 
-fn plan(world: &mut World, partition: PartitionId, machines: [usize; 3]) {
+pub(crate) fn plan(world: &mut World, partition: PartitionId, machines: [usize; 3]) {
     let nodes = machines.map(|at| world.id(at)).to_vec();
     let wanted = vec![TargetPlacement { partition, nodes }];
     let based_on = world.topology(0).unwrap().layout();
@@ -81,7 +81,7 @@ fn repair_now(world: &mut World, at: usize, partition: PartitionId) {
 }
 
 /// Writes "key" on one machine. Returns the request that replicates the write.
-fn write(world: &World, at: usize) -> ReplicaRequest {
+pub(crate) fn write(world: &World, at: usize) -> ReplicaRequest {
     world.write(at, "key", put());
     store_request(world.found(at, "key").unwrap().record)
 }
@@ -375,8 +375,8 @@ fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_do
     }
 }
 
-/// Rule 15: a replica that has left may still deliver a write as a hint. Its incarnation is retired
-/// only after its cleanup.
+/// Rule 15: a replica that has left may still hand over a write. Its incarnation is retired only after
+/// its move has ended.
 #[test]
 #[ignore = "slow"]
 fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
@@ -388,14 +388,10 @@ fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
     world.write(a, "key", put());
     let record = world.found(a, "key").unwrap().record;
     let written = RecordHead::decode(&record).unwrap().version;
-    // Drop the result of the cleanup, so that the move stays in its last stage.
-    let is_cleanup = |one: &scripted::Packet<Packet>| {
-        matches!(one.message, Packet::Came(Input::CleanedUp { .. }))
-    };
-    world.run_within(20 * SECOND, |world| {
-        world.network.packets.iter().any(is_cleanup)
-    });
-    world.network.take_if(is_cleanup);
+    // The move stays in its last stage while the leaving replica is cut off.
+    world.run_within(20 * SECOND, |world| stage(world) == Some(Stage::Cleanup));
+    let links = [b, c, d].into_iter().flat_map(|at| [(a, at), (at, a)]);
+    world.network.cut.extend(links);
     for machine in &world.machines {
         machine.clock.advance(Duration::from_millis(100));
     }

@@ -181,7 +181,7 @@ fn permanently_failed_node_is_not_treated_as_stale() {
     world.propose(0, failed).unwrap().unwrap();
     world.run_within(40_000, |world| {
         let mut partitions = world.topology(0).unwrap().partitions().iter();
-        partitions.all(|one| one.replica(me).is_none()) && world.at_rest()
+        partitions.all(|one| one.replica(me).is_none()) && world.is_complete()
     });
     let start = world.topology(0).unwrap().node(me).unwrap().start;
     world.start(2, None);

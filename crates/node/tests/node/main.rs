@@ -14,6 +14,7 @@ mod convergence;
 mod disk_space;
 mod expiring_counters;
 mod future_versions;
+mod handover;
 mod hints;
 mod incarnation_gc;
 mod incremental_gc;

@@ -15,6 +15,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 
 use ringwood_control::topology::{Attestation, Feature, NodeState};
 use ringwood_protocol::view::View;
@@ -41,7 +42,8 @@ pub struct StatusResponse {
     /// The status of each requested partition that the responder replicates, in request order.
     pub statuses: Vec<ReplicaStatus>,
     /// The responder holds no hint of an incarnation that was retired by this epoch
-    /// (`docs/internals/causality.md`, rule 14).
+    /// (`docs/internals/causality.md`, rule 14). It has also handed over the partitions that it had
+    /// left by then.
     pub hint_free_epoch: Epoch,
     /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,
@@ -197,8 +199,10 @@ impl Streaming<'_> {
             && !is_planted(Plant::IntentsReportedAsHints);
         let must_ship = |view: &Arc<View>| self.node.shared.holds_retired_region_hints(view);
         let is_withheld = (must_deliver && !has_flag) || view.as_ref().is_some_and(must_ship);
+        // INVARIANT handover-2: the versions of an unfinished handover count as hints.
+        let handed_over = Epoch::new(self.node.shared.handed_over_epoch.load(Acquire));
         let hint_free_epoch = match self.node.shared.hints.backlog().count {
-            0 if !is_withheld => applied,
+            0 if !is_withheld => applied.min(handed_over),
             _ => Epoch::default(),
         };
         Ok(StatusResponse {

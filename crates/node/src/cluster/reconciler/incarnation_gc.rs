@@ -5,8 +5,9 @@
 //! replica holds. Those gaps would block tombstone GC forever (`docs/internals/causality.md`,
 //! rule 14). The leader takes each retired incarnation through three steps:
 //!
-//! 1. Close it, once no active member holds a hint that could contain one of its dots. Replicas
-//!    then accept its dots only through anti-entropy.
+//! 1. Close it, once no member holds a hint or a leftover that could contain one of its dots. Replicas
+//!    then accept its dots only through anti-entropy. A permanently failed data node may only be cut
+//!    off, so this step waits until it returns or an operator removes it.
 //! 2. Settle it, once all replicas have seen the same dots of it. They then count all its dots as
 //!    seen, which fills the gaps.
 //! 3. Prune it from the topology, once the seen-clocks of all replicas cover it.
@@ -18,7 +19,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_control::topology::{
-    Attestation, Command, Node, NodeState, Partition, RetiredIncarnation, RetirementStage, Topology,
+    Attestation, Command, Node, NodeRole, NodeState, Partition, RetiredIncarnation,
+    RetirementStage, Topology,
 };
 use ringwood_protocol::Time;
 use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
@@ -27,6 +29,7 @@ use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
 use crate::cluster::context::Context;
 use crate::cluster::outbox::StatusPurpose;
 use crate::coverage::sometimes;
+use crate::injected_bugs::{Plant, is_planted};
 
 /// The time between two passes. Each pass evaluates the responses to the previous one.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,6 +43,9 @@ pub(in crate::cluster) struct IncarnationGc {
     /// The round-robin position among the partitions, so that a stuck partition cannot block
     /// others.
     cursor: usize,
+    /// The first epoch in which each leaving node was found without replicas. The key includes the
+    /// epoch of the node's state, because a node can stay and then leave again.
+    drained_in: BTreeMap<(NodeId, Epoch), Epoch>,
     responses: Responses,
 }
 
@@ -63,13 +69,12 @@ impl IncarnationGc {
         let Some(topology) = cx.metadata.topology() else {
             return;
         };
-        let partitions = topology.ring().partitions().iter();
-        let with_retired = partitions.zip(topology.partitions());
-        let with_retired = with_retired.filter(|(_, partition)| !partition.gone.is_empty());
-        let with_retired: Vec<_> = with_retired.collect();
+        let may_close = !awaits_failed_node(topology);
+        let with_retired = partitions_in_progress(topology, may_close);
         let is_drained =
             |node: &&Node| node.state == NodeState::Leaving && !topology.holds(node.id);
         let leaving: Vec<&Node> = topology.nodes().filter(is_drained).collect();
+        self.note_drained(&leaving, topology.epoch());
         if with_retired.is_empty() && leaving.is_empty() {
             return;
         }
@@ -79,9 +84,15 @@ impl IncarnationGc {
         let status = cx.metadata.status();
         let may_vote = |node| !status.members_are_settled || status.members.has_voter(node);
         let free = leaving.iter().filter(|node| !may_vote(node.id));
-        let left = free.filter_map(|node| responses.remove_drained(node));
+        let left = free.filter_map(|node| {
+            responses.remove_drained(node.id, self.drained_in[&(node.id, node.since)])
+        });
         let mut commands: Vec<Command> = left.collect();
-        commands.extend(responses.close(topology, &with_retired));
+        commands.extend(
+            responses
+                .close(topology, &with_retired)
+                .filter(|_| may_close),
+        );
         for &(id, partition) in &with_retired {
             let gone = partition.gone.iter();
             commands.extend(gone.filter_map(|gone| responses.next_step(id, partition, gone)));
@@ -123,12 +134,39 @@ impl IncarnationGc {
             self.responses.statuses.insert(replica, status);
         }
     }
+
+    fn note_drained(&mut self, drained: &[&Node], epoch: Epoch) {
+        let before = std::mem::take(&mut self.drained_in);
+        for key in drained.iter().map(|node| (node.id, node.since)) {
+            let first = before.get(&key).copied().unwrap_or(epoch);
+            self.drained_in.insert(key, first);
+        }
+    }
+}
+
+/// Returns whether a permanently failed node may still return with the only copy of a write.
+fn awaits_failed_node(topology: &Topology) -> bool {
+    let has_failed =
+        |node: &Node| node.state == NodeState::PermanentlyFailed && node.role() == NodeRole::Data;
+    topology.nodes().any(has_failed) && !is_planted(Plant::ClosedWithoutFailedNode)
+}
+
+/// Returns the partitions with a retired incarnation that can take its next step.
+fn partitions_in_progress(topology: &Topology, may_close: bool) -> Vec<(PartitionId, &Partition)> {
+    let can_advance =
+        |gone: &RetiredIncarnation| may_close || gone.stage != RetirementStage::Retired;
+    let partitions = topology.ring().partitions().iter();
+    (partitions.zip(topology.partitions()))
+        .filter(|(_, partition)| partition.gone.iter().any(can_advance))
+        .collect()
 }
 
 impl Responses {
     /// Returns the command that removes a drained node, if the node holds no hints and no intents.
-    fn remove_drained(&self, node: &Node) -> Option<Command> {
-        let (node, since) = (node.id, node.since);
+    ///
+    /// INVARIANT handover-2: only a report from the epoch `since`, in which the node had no replicas,
+    /// shows that it has handed all of them over.
+    fn remove_drained(&self, node: NodeId, since: Epoch) -> Option<Command> {
         let clear = self.hint_free.iter().find(|(one, _)| *one == node)?.1;
         if self.delivering.contains(&node) {
             sometimes!(LeaveAwaitsIntents);

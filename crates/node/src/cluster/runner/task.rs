@@ -22,7 +22,9 @@ use crate::cluster::message::{
     JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport, VersionRequest,
 };
 use crate::error::NodeError;
-use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse};
+use crate::eventual::handoff::{
+    HandoverProgress, HandoverSpan, HintDelivery, HintDeliveryResponse,
+};
 use crate::node::Node;
 use crate::node::space::SpaceRequest;
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
@@ -151,6 +153,33 @@ pub(super) fn plan_rebalance(request: Box<PlanRequest>) -> Step {
         let plan = Plan::within(&request.topology, request.goal, &request.space);
         Step::Done(Input::RebalancePlanned(request.goal, Box::new(plan)))
     })
+}
+
+/// Reads one span of a handover, and sends its versions to each target in turn.
+pub(super) fn hand_over(span: Box<HandoverSpan>) -> Step {
+    work(Some(Input::HandedOver(None)), move |cx| {
+        match cx.node.hints().read_handover(&span) {
+            Ok((_, progress)) if !progress.has_sent => {
+                Step::Done(Input::HandedOver(Some(progress)))
+            }
+            Ok((delivery, progress)) => send_span(delivery, span.targets, progress),
+            Err(error) => {
+                tracing::warn!(partition = %span.partition, %error, "cannot read a partition that has moved away; its data is kept until the new replicas have all its writes");
+                (cx.on_error)(&error);
+                Step::Done(Input::HandedOver(None))
+            }
+        }
+    })
+}
+
+/// The responses are not needed, because the seen-clocks of the targets show what they have stored.
+fn send_span(delivery: HintDelivery, mut targets: Vec<NodeId>, progress: HandoverProgress) -> Step {
+    let Some(to) = targets.pop() else {
+        return Step::Done(Input::HandedOver(Some(progress)));
+    };
+    let request = Request::Hints(delivery.clone());
+    let resume = move |_| send_span(delivery, targets, progress);
+    Step::Call(to, request, Box::new(resume))
 }
 
 pub(super) fn clean_up(partition: PartitionId) -> Step {

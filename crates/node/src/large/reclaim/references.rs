@@ -163,6 +163,8 @@ impl<I: ReclaimIo> Usage<'_, I> {
         let mut stages = view.retired(partition).iter().map(|one| &one.stage);
         let is_steady = nodes.iter().all(is_healthy)
             && replicas.readers().len() == replicas.nodes().len()
+            // A replica that has left is listed as retired only after its move has ended.
+            && !view.accepts_late_writes(partition)
             && stages.all(|stage| matches!(stage, RetirementStage::Settled { .. }));
         is_steady.then(|| (replicas.epoch(), nodes))
     }
