@@ -23,6 +23,7 @@ mod etcd_import;
 mod export;
 mod import;
 mod journal;
+mod kind;
 mod large;
 mod leases;
 mod loss;

@@ -26,8 +26,8 @@ use super::loss::Loss;
 use super::output::Output;
 use super::{collections, large, values};
 
-/// The columns of an export, in order.
-const EXPORTED: [Column; 8] = [
+/// The columns of an export, in order. Only counters and sets have the last one.
+const EXPORTED: [Column; 9] = [
     Column::Key,
     Column::Value,
     Column::Encoding,
@@ -36,6 +36,7 @@ const EXPORTED: [Column; 8] = [
     Column::Key64,
     Column::Escape,
     Column::Ttl,
+    Column::Conflicts,
 ];
 
 /// Export keys as CSV, in key order.
@@ -89,12 +90,13 @@ impl Layout for Dialect {
         format!("csv ({:?}{verbatim})", char::from(self.delimiter as u8))
     }
 
-    fn write_header(&self, out: &mut Output) -> Result<()> {
+    fn write_header(&self, out: &mut Output, scan: &Scan<'_>) -> Result<()> {
         if !self.verbatim {
             // Without a byte order mark, Excel decodes the file with a legacy code page.
             out.write_all("\u{feff}".as_bytes())?;
         }
-        self.write_row(out, EXPORTED.map(|column| column.name().to_owned()), false)
+        let titles = exported(scan.conflicts.as_deref()).map(|column| column.name().to_owned());
+        self.write_row(out, titles.collect(), false)
     }
 
     fn write(&self, out: &mut Output, entry: EntryReply, scan: &mut Scan<'_>) -> Result<()> {
@@ -110,7 +112,8 @@ impl Layout for Dialect {
                 let why = large::unsupported(size);
                 scan.summary.lose(Loss::LargeValues, name_of(&value), why);
             } else {
-                *len.get_or_insert(0) += self.write_value(out, &value)?;
+                *len.get_or_insert(0) +=
+                    self.write_value(out, &value, scan.conflicts.as_deref())?;
             }
         }
         if let Some(len) = len {
@@ -122,7 +125,12 @@ impl Layout for Dialect {
 
 impl Dialect {
     /// Writes the row of one value, and returns the size of that value.
-    fn write_value(&self, out: &mut Output, entry: &EntryReply) -> Result<u64> {
+    fn write_value(
+        &self,
+        out: &mut Output,
+        entry: &EntryReply,
+        conflicts: Option<&str>,
+    ) -> Result<u64> {
         let key = (entry.key_bytes()).context("the server sent an invalid key")?;
         let value = values::decode(entry).context("the server sent an invalid value")?;
         let (key_text, value_text) = (self.as_text(&key), self.as_text(&value));
@@ -147,9 +155,10 @@ impl Dialect {
             Column::Ttl => entry.expires_at.is_none().then(|| "never".to_owned()),
             Column::Escape if is_encoded => Some(PERCENT.to_owned()),
             Column::Escape => (!self.verbatim).then(|| APOSTROPHE.to_owned()),
+            Column::Conflicts => conflicts.map(str::to_owned),
         };
-        let cells = EXPORTED.map(|column| cell(column).unwrap_or_default());
-        self.write_row(out, cells, is_encoded || !self.verbatim)?;
+        let cells = exported(conflicts).map(|column| cell(column).unwrap_or_default());
+        self.write_row(out, cells.collect(), is_encoded || !self.verbatim)?;
         Ok(value.len() as u64)
     }
 
@@ -159,12 +168,7 @@ impl Dialect {
             .filter(|text| self.verbatim || !spreadsheet::hides_formula(text, self.delimiter as u8))
     }
 
-    fn write_row(
-        &self,
-        out: &mut Output,
-        mut cells: [String; EXPORTED.len()],
-        is_escaped: bool,
-    ) -> Result<()> {
+    fn write_row(&self, out: &mut Output, mut cells: Vec<String>, is_escaped: bool) -> Result<()> {
         for cell in &mut cells {
             if is_escaped && spreadsheet::needs_apostrophe(cell) {
                 cell.insert(0, '\'');
@@ -179,4 +183,10 @@ impl Dialect {
         writer.write_record(cells)?;
         Ok(out.write_all(&writer.into_inner()?)?)
     }
+}
+
+/// Returns the columns of an export. `conflicts` is set for a namespace of counters or sets.
+fn exported(conflicts: Option<&str>) -> impl Iterator<Item = Column> {
+    let columns = EXPORTED.into_iter();
+    columns.filter(move |&column| column != Column::Conflicts || conflicts.is_some())
 }

@@ -14,8 +14,10 @@ use ringwood_cli_core::client::{Client, Range, split_siblings};
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::output::{Format, printable};
+use ringwood_client::blocking::Wait;
 
 use super::journal::{Progress, ProgressFile};
+use super::kind::Kind;
 use super::leases;
 use super::loss::{Loss, LossArgs};
 use super::output::Output;
@@ -33,7 +35,7 @@ pub(super) trait Layout {
     fn name(&self) -> String;
 
     /// Writes the start of the file.
-    fn write_header(&self, _out: &mut Output) -> Result<()> {
+    fn write_header(&self, _out: &mut Output, _scan: &Scan<'_>) -> Result<()> {
         Ok(())
     }
 
@@ -72,6 +74,8 @@ pub(super) struct Scan<'a> {
     pub(super) pages: Pages<'a>,
     pub(super) summary: Summary,
     pub(super) progress: Progress,
+    /// The policy of the namespace, if it stores counters or sets.
+    pub(super) conflicts: Option<String>,
     /// Shows the progress within large values, and takes the size of each piece.
     pub(super) meter: Box<dyn Fn(usize)>,
     journal: ProgressFile,
@@ -107,7 +111,7 @@ impl ExportArgs {
             None => Output::stdout(),
         };
         if scan.progress.offset == 0 {
-            layout.write_header(&mut out)?;
+            layout.write_header(&mut out, &scan)?;
         }
         while let Some(entries) = page {
             for entry in entries {
@@ -159,7 +163,10 @@ impl ScanArgs {
             page: PAGE,
             ..Range::default()
         };
+        let namespace = retry.run(|| client.admin().namespace(client.namespace()).wait())?;
+        let conflicts = &namespace.policy.conflicts;
         Ok(Scan {
+            conflicts: (Kind::of(conflicts).is_counters_or_sets()).then(|| conflicts.clone()),
             pages: Pages::new(client, retry, range, progress.last_key.clone()),
             meter: Box::new(summary.meter()),
             summary,

@@ -208,8 +208,7 @@ pub(crate) struct Progress {
     pub(crate) omissions: Omissions,
     /// Bytes of the file that an export has written.
     pub(crate) offset: u64,
-    /// Whether an export writes to a temporary file, because it replaces an earlier one. Releases
-    /// before 0.17.0 reject the field.
+    /// Whether an export writes to a temporary file instead of in place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_part_file: bool,
     /// The moment that an export of the past reads, in Unix milliseconds.

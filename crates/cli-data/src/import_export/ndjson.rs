@@ -72,6 +72,8 @@ struct Line<'a> {
     expires_at: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflicts: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     values: Vec<Self>,
 }
@@ -143,7 +145,8 @@ fn write_small<'a>(out: &mut Output, entry: &'a EntryReply, scan: &mut Scan<'_>)
             ..Line::of_key(entry)
         },
     };
-    output::json(out, &line)?;
+    let conflicts = scan.conflicts.as_deref();
+    output::json(out, &Line { conflicts, ..line })?;
     scan.summary.add(len);
     Ok(())
 }

@@ -17,6 +17,7 @@ use super::collections::Part;
 use super::import::{
     Fields, ImportArgs, MissingTtl, Put, RECORD_LEN_MAX, Record, Source, Write, key_of,
 };
+use super::kind::Kind;
 use super::large::Upload;
 use super::value_field::{self, DefaultEncoding, as_integer};
 
@@ -65,6 +66,8 @@ struct Item {
     content_type: Option<String>,
     expires_at: Option<Value>,
     ttl: Option<Value>,
+    /// The policy of the namespace from which a counter or an element of a set was exported.
+    conflicts: Option<String>,
     /// The siblings of the key, newest first.
     #[serde(deserialize_with = "list")]
     values: Vec<Self>,
@@ -185,6 +188,7 @@ impl Items {
             ..EntryReply::default()
         };
         let mut put = Put::new(entry, item.ttl.map(as_integer))?;
+        put.kind = Kind::of_item(item.conflicts.as_deref())?;
         if item.version.is_some() {
             put.missing_ttl = Some(MissingTtl::Never);
         } else if item.encoding == Some(Encoding::Base64) && self.fields.is_none() {

@@ -2,10 +2,12 @@
 //!
 //! Keys are untrusted paths, so the export never writes outside the target directory.
 
+use std::collections::HashSet;
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -32,6 +34,10 @@ pub struct ExportTree {
     directory: PathBuf,
     #[command(flatten)]
     scan: ScanArgs,
+    /// The devices and inodes of the files of this run. They reveal a file system that takes two keys
+    /// for one name, because it ignores letter case or the form of accents.
+    #[arg(skip)]
+    files: HashSet<(u64, u64)>,
 }
 
 impl ExportTree {
@@ -39,7 +45,7 @@ impl ExportTree {
     ///
     /// # Errors
     /// If the server stays unavailable or the directory cannot be written.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+    pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
         let directory = Some(&*self.directory);
         fs::create_dir_all(&self.directory).with_context(|| self.cannot_write())?;
         let retry = Retry::new(&self.scan.retry);
@@ -61,7 +67,7 @@ impl ExportTree {
     }
 
     /// Writes the file of one key, and records what it cannot hold.
-    fn export(&self, entry: EntryReply, scan: &mut Scan<'_>) -> Result<()> {
+    fn export(&mut self, entry: EntryReply, scan: &mut Scan<'_>) -> Result<()> {
         let summary = &mut scan.summary;
         let mut entry = newest(entry, summary);
         let key = (entry.key_bytes()).context("the server sent an invalid key")?;
@@ -109,7 +115,7 @@ impl ExportTree {
     }
 
     fn download(
-        &self,
+        &mut self,
         key: &[u8],
         mut download: Download<'_>,
         meter: impl Fn(usize),
@@ -126,7 +132,7 @@ impl ExportTree {
     /// Writes one file, whose content comes from `fill`. Returns the reason instead if the key cannot
     /// be used as a path.
     fn write(
-        &self,
+        &mut self,
         key: &[u8],
         fill: impl FnOnce(&mut File) -> Result<()>,
     ) -> Result<Option<&'static str>> {
@@ -145,19 +151,30 @@ impl ExportTree {
         } else {
             fs::create_dir_all(parent)
         };
-        if path.is_dir() || created.is_err() && has_file_above(&self.directory, below) {
+        let earlier = path.metadata().ok();
+        if earlier.as_ref().is_some_and(Metadata::is_dir)
+            || created.is_err() && has_file_above(&self.directory, below)
+        {
             return Ok(Some("a file and a directory would have the same name"));
         }
         created?;
+        let id = |file: &Metadata| (file.dev(), file.ino());
+        if (earlier.as_ref()).is_some_and(|file| self.files.contains(&id(file))) {
+            return Ok(Some(
+                "this file system cannot tell its name from that of an earlier key",
+            ));
+        }
         // Write and rename, so that an interruption leaves no partial file.
         let next = parent.join(format!(".ringwood-export-{}", std::process::id()));
         let mut file = File::create(&next)?;
         let written = fill(&mut file).and_then(|()| {
             // ORDER: the new contents are durable before an earlier file disappears.
-            if path.exists() {
+            if earlier.is_some() {
                 file.sync_data()?;
             }
-            Ok(fs::rename(&next, &path)?)
+            fs::rename(&next, &path)?;
+            self.files.insert(id(&file.metadata()?));
+            Ok(())
         });
         if written.is_err() {
             // Best-effort cleanup; the write error is the one to report.
@@ -248,9 +265,11 @@ mod tests {
         let mut export = ExportTree {
             directory: directory.path().to_owned(),
             scan: ScanArgs::default(),
+            files: HashSet::new(),
         };
         export.scan.prefix = "p/".into();
-        let write = |key: &[u8], value: &[u8]| export.write(key, |file| Ok(file.write_all(value)?));
+        let mut write =
+            |key: &[u8], value: &[u8]| export.write(key, |file| Ok(file.write_all(value)?));
         assert_eq!(write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");
         for key in [
@@ -259,6 +278,8 @@ mod tests {
             b"p/link/x",
             b"p/link",
             b"p/a",
+            // A file system that ignores letter case leads `p/a/B` to this file too.
+            b"p/a/b",
             b"p/a/b/c",
             b"p/",
         ] {

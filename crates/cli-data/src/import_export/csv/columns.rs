@@ -10,6 +10,7 @@ use ringwood_cli_core::text_input::excerpt;
 use serde_json::Value;
 
 use crate::import_export::import::{Fields, MissingTtl, Put};
+use crate::import_export::kind::Kind;
 use crate::import_export::value_field::{EncodingName, whole_number};
 
 /// The `escape` cell of a row whose cells lose one leading apostrophe in an import.
@@ -28,10 +29,11 @@ pub(super) enum Column {
     ExpiresAt,
     Ttl,
     Escape,
+    Conflicts,
 }
 
 impl Column {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Key,
         Self::Key64,
         Self::Value,
@@ -40,6 +42,7 @@ impl Column {
         Self::ExpiresAt,
         Self::Ttl,
         Self::Escape,
+        Self::Conflicts,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -52,6 +55,7 @@ impl Column {
             Self::ExpiresAt => "expires_at",
             Self::Ttl => "ttl",
             Self::Escape => "escape",
+            Self::Conflicts => "conflicts",
         }
     }
 }
@@ -244,6 +248,7 @@ impl Columns {
             ..EntryReply::default()
         };
         let mut put = Put::new(entry, setting(Column::Ttl).map(parse_ttl).transpose()?)?;
+        put.kind = Kind::of_item(setting(Column::Conflicts))?;
         // Before 0.20.0, an export had no column `ttl` in which to write `never`.
         if self.is_export() && !self.columns.contains(&Some(Column::Ttl)) {
             put.missing_ttl = Some(MissingTtl::Never);

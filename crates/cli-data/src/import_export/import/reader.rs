@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::writes::{MissingTtl, Write};
 use crate::import_export::journal::Progress;
+use crate::import_export::kind::Kind;
 use crate::import_export::loss::Loss;
 use crate::import_export::window::Window;
 
@@ -49,6 +50,7 @@ pub(in crate::import_export) struct Record {
 pub(super) struct Reader<'a, S> {
     source: S,
     policy: &'a Policy,
+    kind: Kind,
     missing_ttl: Option<MissingTtl>,
     /// The number of records so far.
     records: u64,
@@ -93,6 +95,7 @@ impl<'a, S: Source> Reader<'a, S> {
         Self {
             source,
             policy,
+            kind: Kind::of(&policy.conflicts),
             missing_ttl,
             records: 0,
             digest: None,
@@ -215,10 +218,12 @@ impl<'a, S: Source> Reader<'a, S> {
         let (loss, why) = if self.needs_strong(write) {
             let why = "only a strong namespace can hold this Redis type";
             (Loss::Collections, why)
-        } else if has_siblings && self.policy.conflicts != "siblings" {
+        } else if has_siblings && self.kind != Kind::Siblings {
             let why = "this namespace keeps only the newest value; to keep all, import into a \
                        namespace with `--conflicts siblings`";
             (Loss::Siblings, why)
+        } else if let Some(why) = self.changed_kind(write) {
+            (Loss::Policy, why)
         } else if self.drops_content_type(write) {
             (Loss::ContentTypes, "a counter has no content type")
         } else {
@@ -232,9 +237,27 @@ impl<'a, S: Source> Reader<'a, S> {
         })
     }
 
+    /// Returns the reason why a counter or an element of a set does not stay one. A strong namespace
+    /// can increment any decimal value, so it keeps counters.
+    fn changed_kind(&self, write: &Write) -> Option<&'static str> {
+        let Write::Put(put) = write else { return None };
+        match put.kind {
+            kind if kind == self.kind => None,
+            Kind::Counters if self.policy.mode != "strong" => Some(
+                "this namespace has no counters; to keep the counter, import into a namespace with \
+                 `--conflicts pn-counter`",
+            ),
+            Kind::Sets => Some(
+                "this namespace stores each element of the set as a separate key; to keep the set, \
+                 import into a namespace with `--conflicts or-set`",
+            ),
+            Kind::Values | Kind::Siblings | Kind::Counters => None,
+        }
+    }
+
     /// The import itself gives a JSON number the type `application/json`, so that type does not count.
     fn drops_content_type(&self, write: &Write) -> bool {
-        self.policy.conflicts.ends_with("-counter")
+        self.kind == Kind::Counters
             && !matches!(
                 write.content_type(),
                 None | Some("application/json" | "application/octet-stream")

@@ -10,6 +10,7 @@ use serde_json::Value;
 use sha2::Sha256;
 
 use crate::import_export::collections::Part;
+use crate::import_export::kind::Kind;
 use crate::import_export::large::Upload;
 use crate::import_export::put_item::PutItem;
 use crate::import_export::values;
@@ -33,6 +34,8 @@ pub(in crate::import_export) struct Put {
     ttl: Option<Value>,
     /// The meaning of a missing expiry in this item, or `None` if the item does not show it.
     pub(in crate::import_export) missing_ttl: Option<MissingTtl>,
+    /// Whether an export has marked the item as a counter or as an element of a set.
+    pub(in crate::import_export) kind: Kind,
 }
 
 /// The expiry of an item that has neither `expires_at` nor `ttl`.
@@ -140,6 +143,7 @@ impl Put {
             entry,
             ttl,
             missing_ttl: Some(MissingTtl::Default),
+            kind: Kind::Values,
         }))
     }
 

@@ -17,6 +17,7 @@ use ringwood_client::request::ValueStream;
 use sha2::{Digest as _, Sha256};
 
 use crate::import_export::collections::{Part, Parts};
+pub(super) use crate::import_export::kind::Kind;
 use crate::import_export::pages::Pages;
 use crate::import_export::summary::Summary;
 use crate::import_export::values;
@@ -36,16 +37,6 @@ pub(super) struct Side {
     /// The uid of the namespace at the start of the run.
     pub(super) uid: Option<String>,
     prefix: Option<Vec<u8>>,
-}
-
-/// What a namespace stores under a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// One value. A strong namespace also has collections.
-    Values,
-    Siblings,
-    Counters,
-    Sets,
 }
 
 /// One value of a key, in a form that is equal in every namespace.
@@ -91,12 +82,7 @@ impl Side {
     }
 
     pub(super) fn kind(&self) -> Kind {
-        match &*self.policy.conflicts {
-            "siblings" => Kind::Siblings,
-            "pn-counter" | "g-counter" => Kind::Counters,
-            "or-set" | "g-set" => Kind::Sets,
-            _ => Kind::Values,
-        }
+        Kind::of(&self.policy.conflicts)
     }
 
     /// Returns whether the namespace refuses deletes.
