@@ -85,6 +85,16 @@ impl Plant {
                 // In half of the runs, the cut outlasts the permanent failure threshold.
                 mix.given_up_after = seed % 2 * 20 * SECOND;
             }
+            Self::Node(bug @ (NodePlant::HandoverSkipped | NodePlant::ClosedWithoutFailedNode)) => {
+                // The isolated node's hints expire, so its replicas have the only copies of its puts.
+                mix = with_holder(mix, Aim::IsolatedHolderLeaves);
+                (mix.keys_rest, mix.hints_kept_for) = (false, SECOND);
+                mix.faults_for = 25 * SECOND;
+                match bug {
+                    NodePlant::HandoverSkipped => mix.change_every = SECOND,
+                    _ => mix.given_up_after = 8 * SECOND,
+                }
+            }
             Self::Node(NodePlant::SlowClockServesExpired) => {
                 mix = mix.without_faults();
                 (mix.aim, mix.leap_every, mix.ttl) = (Some(Aim::OneWrongClock), 3 * SECOND, 1.0);

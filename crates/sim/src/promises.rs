@@ -1,18 +1,23 @@
 //! The consistency model: which writes a read at each level must observe, in simulated time.
 //!
 //! Strict quorums intersect under all faults. Other levels intersect if R + W > N, but only while
-//! no replica is lost or moved, because rebuilds and moves preserve only the writes that a quorum
-//! holds. After a repair, every replica has every write that was not lost. An ownerless write is
-//! visible only once its intent has been delivered.
+//! no replica is lost or moved, because a new replica is read once it has the writes that a quorum
+//! holds. An ownerless write is visible only once its intent has been delivered.
+//!
+//! A move can thus delay a write, but never lose it. After a repair, every replica has every write,
+//! unless the disks that held it were lost (`losses`) or an operator has accepted its loss.
 //!
 //! With regions, all counts apply to one region. Two requests can intersect only if they ran in the
 //! same region, or if one of them needed every region.
+
+pub(crate) mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use crate::history::{Op, OpId, Told};
 use crate::queue::Moment;
+use losses::Losses;
 
 /// The number of replicas of a partition in a region. With only two replicas, each level requires at least as
 /// large a share of them, so the same guarantees hold.
@@ -24,10 +29,15 @@ const QUORUM: usize = 2;
 pub(crate) struct Promises {
     /// Whether the run has two regions.
     pub(crate) has_regions: bool,
-    /// When a disk was first lost, or a replica began to move.
+    /// When a disk was first lost, or a replica began to move. Until the final repair, a read may then
+    /// miss a write unless both use a quorum.
     pub(crate) first_upset: Option<Moment>,
-    /// Whether the data on a disk was lost.
-    pub(crate) has_lost_disk: bool,
+    pub(crate) losses: Losses,
+    /// Whether hints may expire, overflow or be damaged, so that a hint is no second copy of a write.
+    pub(crate) may_drop_hints: bool,
+    /// Whether the operator has replaced a permanently failed node that was only cut off. That command
+    /// accepts the loss of the writes that only this node holds.
+    pub(crate) has_discarded_node: bool,
     /// When the cluster had recovered from the faults and a repair was requested.
     pub(crate) repair_began: Option<Moment>,
     /// When recovery and repair are complete. Every later request must succeed.
@@ -96,20 +106,19 @@ impl Promises {
             let copies = (write.heard(), write.shares_region(read));
             return write.is_before(read) && self.meets(write, copies, read);
         }
-        let is_kept = write.copies() >= QUORUM || self.first_upset.is_none();
-        is_kept
+        self.is_repaired(write, read)
+            && read.is_strict()
+            && (write.copies() >= QUORUM || !self.may_be_lost(write))
             && !self.is_given_up(write, read)
             && self.hint_holders_lost(write) < write.copies()
-            && self.is_repaired(write, read)
-            && read.is_strict()
     }
 
     /// Whether the intent of an acknowledged ownerless write must reach a replica (rule 24). It may
-    /// be lost with all its holders. `is_holder_lost` tells whether one of them no longer has the disk
-    /// that received the intent. That is an excuse only in a run in which a fault has destroyed a disk.
-    pub(crate) fn must_deliver(&self, write: &Op, is_holder_lost: bool) -> bool {
-        let lost_disks = usize::from(is_holder_lost && self.has_lost_disk);
-        write.copies() > self.hint_holders_lost(write).max(lost_disks)
+    /// be lost with all its holders. `holders` are the machines that were asked to store it.
+    pub(crate) fn must_deliver(&self, write: &Op, holders: &[usize]) -> bool {
+        let is_holder_lost =
+            self.has_discarded_node || self.losses.may_include_intent(write, holders);
+        write.copies() > self.hint_holders_lost(write).max(is_holder_lost.into())
     }
 
     /// Returns the number of nodes that may have lost a hint or an intent of `write` to damage.
@@ -140,9 +149,17 @@ impl Promises {
             && self.meets(earlier, (copies, earlier.is_reached_by(read)), read)
     }
 
-    /// Whether an acknowledged write must have survived all faults up to `now`.
-    pub(crate) fn is_kept(&self, write: &Op, now: Moment) -> bool {
-        (write.is_strict() || self.is_calm(write, now)) && !self.is_doubted(write, write.key)
+    /// Whether an acknowledged write must have survived all faults so far.
+    pub(crate) fn is_kept(&self, write: &Op) -> bool {
+        (write.is_strict() || !self.may_be_lost(write)) && !self.is_doubted(write, write.key)
+    }
+
+    /// Whether a write below a quorum may have lost all its copies. A hint that counted towards a quorum
+    /// is a second copy.
+    fn may_be_lost(&self, write: &Op) -> bool {
+        let has_hint = write.copies() >= QUORUM && !self.may_drop_hints;
+        (self.has_discarded_node && !self.is_well(write))
+            || self.losses.of_sole_copy(write) > usize::from(has_hint)
     }
 
     /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
@@ -153,7 +170,8 @@ impl Promises {
         match copies >= QUORUM {
             _ if self.is_given_up(op, read) => false,
             true if is_reached && read.is_strict() || is_repaired => true,
-            _ => is_calm && (is_repaired || is_reached && copies + read.heard() > REPLICAS),
+            false if is_repaired => !self.may_be_lost(op),
+            _ => is_calm && is_reached && copies + read.heard() > REPLICAS,
         }
     }
 

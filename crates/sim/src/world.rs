@@ -6,6 +6,7 @@
 //! [`World`] routes the events and scripts these phases. The state belongs to its parts:
 //!
 //! - `state` holds the time, the nodes and the network, and `disks` can limit their space.
+//!   `losses` records the writes that a fault may destroy.
 //! - `control` and `data` drive the nodes' control plane and data plane, which `checks` observes.
 //! - `faults`, `eventual`, `strong`, `backup`, `large`, `feed`, `tokens`, `trash` and `regions` are the workloads.
 
@@ -20,6 +21,7 @@ mod faults;
 mod feed;
 mod health;
 mod large;
+mod losses;
 mod outcome;
 #[cfg(feature = "plant")]
 mod planted;
@@ -347,6 +349,7 @@ impl World {
             create_multi_value_namespace(&mut self.sim, &mut self.control);
         }
         self.start_regions()?;
+        losses::locate_keys(&mut self.sim);
         set_settings(&mut self.sim, &mut self.control);
         (self.sim.began, self.sim.healing) = (self.sim.now, false);
         self.eventual.start(&mut self.sim);

@@ -67,10 +67,21 @@ fn bugs_in_nodes_are_detected() {
 #[ignore = "slow"]
 fn departure_1_node_that_is_decommissioned_while_cut_off_delivers_its_intents() {
     let bug = Node::SilentLeaverRemoved;
-    assert_detected(Plant::Node, &[(bug, &[1], 20, 0)]);
+    assert_detected(Plant::Node, &[(bug, &[1], 40, 2)]);
     // With an odd seed, the node is marked permanently failed before it returns.
     let report = World::new(Plant::Node(bug).aimed_at(1)).live().unwrap();
     assert!(report.changes > 0 && report.returned > 0, "{report:?}");
+}
+
+/// No disk is lost in these runs. The lost writes have the level `one`, and their replica has moved.
+#[test]
+#[ignore = "slow"]
+fn handover_1_move_excuses_no_lost_write() {
+    let cases: &[Case<_>] = &[
+        (Node::HandoverSkipped, &[12, 21], 20, 0),
+        (Node::ClosedWithoutFailedNode, &[12, 21], 20, 0),
+    ];
+    assert_detected(Plant::Node, cases);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::checks::contents::check_contents;
 use super::control::ControlPlane;
 use super::eventual::kept;
 use super::health::is_healthy;
+use super::losses::lose_disk;
 use super::state::Sim;
 use super::workload::{Context, Workload};
 use super::{Event, World, key_name};
@@ -133,7 +134,7 @@ impl Workload for Faults {
             // fully healthy cluster.
             FaultKind::Wipe if can_lose(sim, member) => {
                 sim.report.wiped += 1;
-                sim.lose_disk();
+                lose_disk(sim, member);
                 control.wipe_and_join(sim, member);
             }
             FaultKind::Wipe => {}
@@ -200,7 +201,7 @@ pub(super) fn copy_or_restore_disk(sim: &mut Sim, control: &mut ControlPlane, me
         sim.nodes[member].copy_disk(sim.random.next_u64());
     } else if can_lose(sim, member) {
         sim.report.restored += 1;
-        sim.lose_disk();
+        lose_disk(sim, member);
         // A restored volume image is indistinguishable locally, so only running peers can
         // detect the rollback. Crash a peer only for a file-by-file copy.
         let by_files = sim.random.chance(0.5).then(|| sim.random.next_u64());
@@ -258,7 +259,7 @@ pub(super) fn can_lose(sim: &Sim, member: usize) -> bool {
 fn corrupt_tables(sim: &mut Sim, member: usize, lasts: Moment) {
     if can_lose(sim, member) {
         sim.report.rotten += 1;
-        sim.lose_disk();
+        lose_disk(sim, member);
         sim.log(|| format!("n{member} has damaged tables, for {lasts} µs"));
         sim.nodes[member].rot(&sim.random);
         sim.schedule(lasts, Event::ReplaceDisk { member });
@@ -267,6 +268,7 @@ fn corrupt_tables(sim: &mut Sim, member: usize, lasts: Moment) {
 
 pub(super) fn replace_disk(sim: &mut Sim, control: &mut ControlPlane, member: usize) {
     if sim.nodes[member].is_rotten {
+        lose_disk(sim, member);
         control.wipe_and_join(sim, member);
     }
 }

@@ -74,6 +74,9 @@ impl Sim {
             },
             promises: Promises {
                 has_regions: mix.regions.is_some(),
+                may_drop_hints: mix.hints_kept_for > 0
+                    || mix.damage.is_some()
+                    || (mix.regions).is_some_and(|regions| regions.queue_len_max.is_some()),
                 ..Promises::default()
             },
             mix,
@@ -155,14 +158,8 @@ impl Sim {
         self.schedule(takes, Event::DiskDone { member, life });
     }
 
-    /// Records that the data on a disk is lost.
-    pub(super) fn lose_disk(&mut self) {
-        self.promises.has_lost_disk = true;
-        self.note_possible_loss();
-    }
-
-    /// Records that, from this time on, writes held by fewer replicas than a quorum may be lost.
-    pub(super) fn note_possible_loss(&mut self) {
+    /// Records that a disk is lost or a replica moves, so that only quorums are certain to intersect.
+    pub(super) fn note_upset(&mut self) {
         self.promises.first_upset.get_or_insert(self.now);
     }
 }

@@ -3,7 +3,7 @@
 //! They run right after each step in which a replica could lose data, because the next write to the
 //! key would hide the loss from clients.
 
-use ringwood_control::topology::{Attestation, Command, Topology};
+use ringwood_control::topology::{Attestation, Command, Replica, Topology};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
@@ -71,11 +71,55 @@ fn find_loss(sim: &Sim, node: &Node, key: u64) -> Option<(u8, String)> {
         }
         // All dots of a retired incarnation count as seen, including those that no other
         // replica received. So check only the writes that must have survived.
-        if op.told == Told::Applied(version) && sim.promises.is_kept(op, sim.now) {
+        if op.told == Told::Applied(version) && sim.promises.is_kept(op) {
             return Some((12, format!("has seen {op:?}, and holds {held:?}")));
         }
     }
     None
+}
+
+/// Invariant 21: a node that deletes a partition holds no acknowledged write that all its replicas lack.
+///
+/// Runs with damage are exempt, because a replica may lack a write until it has healed. So are the
+/// recoveries at the end of a run, which discard nodes on purpose.
+pub(crate) fn check_cleanup(sim: &Sim, at: usize, partition: PartitionId) {
+    let is_exempt = sim.mix.damage.is_some() || sim.finishing;
+    let node = sim.nodes.running_node(at).filter(|_| !is_exempt);
+    let Some((node, replicas)) = node.zip(running_replicas(sim, partition)) else {
+        return;
+    };
+    for key in 0..sim.mix.keys {
+        let Some((version, _)) = held(&node, partition, key).flatten() else {
+            continue;
+        };
+        let lacks = |replica: &Node| match held(replica, partition, key) {
+            None => false,
+            Some(None) => sim.report.purged == 0,
+            Some(Some((held, _))) => held < version,
+        };
+        let op = sim.history.versions(key).get(&version);
+        if let Some(op) = op.map(|&op| sim.history.op(op))
+            && op.told == Told::Applied(version)
+            && sim.promises.is_kept(op)
+            && replicas.iter().all(lacks)
+        {
+            sim.violate(21, format!("n{at} deletes the last copy of {op:?}"));
+        }
+    }
+}
+
+/// Returns the nodes of all replicas of a partition, or `None` if one of them is not running.
+fn running_replicas(sim: &Sim, partition: PartitionId) -> Option<Vec<Node>> {
+    let topology = sim.nodes.topology()?;
+    let running = |replica: &Replica| {
+        let at = topology.node(replica.node)?.peer_address.parse().ok()?;
+        sim.nodes.running_node(at)
+    };
+    topology
+        .partition(partition)?
+        .members()
+        .map(running)
+        .collect()
 }
 
 fn may_be_tombstone(node: &Node, partition: PartitionId, key: u64) -> bool {

@@ -37,6 +37,8 @@ pub(crate) struct Changes {
     pub(crate) given_up: u64,
     pub(crate) returned: u64,
     pub(crate) has_move: bool,
+    /// Whether an operator has removed a permanently failed node whose disk is intact.
+    pub(crate) has_discarded_node: bool,
 }
 
 impl Epochs {
@@ -92,6 +94,9 @@ impl Epochs {
             let is_back =
                 was.state == NodeState::PermanentlyFailed && is == Some(NodeState::Joined);
             self.changes.returned += u64::from(is_back);
+            self.changes.has_discarded_node |= was.state == NodeState::PermanentlyFailed
+                && matches!(is, Some(NodeState::Removing | NodeState::Removed))
+                && !self.by_operator.contains(&was.id);
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ impl Statuses {
         // Incarnation GC removes retired origins from the clocks, so check only the current ones.
         let current: Vec<_> = replicas.nodes().iter().filter_map(incarnation).collect();
         // A clock that was reset, or a disk that was rolled back, may mint below the horizon.
-        let is_horizon_final = sim.report.leaps == 0 && !sim.promises.has_lost_disk;
+        let is_horizon_final = sim.report.leaps == 0 && sim.promises.losses.disks.is_empty();
         let is_here = |&key: &u64| view.route(&key_name(key), Routing::WholeKey).0 == partition;
         let keys = (0..sim.mix.keys).filter(|key| is_horizon_final && is_here(key));
         let versions = keys.flat_map(|key| sim.history.versions(key));

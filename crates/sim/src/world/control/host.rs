@@ -15,7 +15,7 @@ use ringwood_types::NodeId;
 use super::{ControlMessage, ControlPlane, schedule_result};
 use crate::member::Waiting;
 use crate::mix::Aim;
-use crate::world::checks::contents::check_rebuild_sources;
+use crate::world::checks::contents::{check_cleanup, check_rebuild_sources};
 use crate::world::state::Sim;
 use crate::world::{Event, Message};
 
@@ -63,6 +63,7 @@ impl Host for SimHost<'_> {
                 statuses.check_purge(sim, &node, *partition, stable);
             }
             Effect::CleanUp { partition } => {
+                check_cleanup(sim, self.at, *partition);
                 sim.nodes[self.at].said.remove(partition);
             }
             #[cfg(feature = "plant")]
@@ -108,8 +109,9 @@ impl Host for SimHost<'_> {
         sim.report.given_up += changes.given_up;
         sim.report.returned += changes.returned;
         if changes.has_move {
-            sim.note_possible_loss();
+            sim.note_upset();
         }
+        sim.promises.has_discarded_node |= changes.has_discarded_node;
         let life = sim.nodes[member].life;
         let up = sim.nodes[member].up.as_ref().expect("it is up");
         up.views.submit(view, namespaces);

@@ -31,8 +31,8 @@ type WriteName = (Bytes, Hlc, Option<Bytes>);
 pub(crate) struct Intents {
     /// Two deletes of a key may have the same timestamp. Either then stands for both.
     writes: BTreeMap<WriteName, Vec<OpId>>,
-    /// The machines that were asked to hold each write, with their number of disk changes at that time.
-    holders: BTreeMap<OpId, Vec<(usize, u64)>>,
+    /// The machines that were asked to hold each write.
+    holders: BTreeMap<OpId, Vec<usize>>,
     tasks_started: u64,
 }
 
@@ -68,8 +68,7 @@ impl DataPlane {
             note_deadline(sim, id, &write.1);
             let ids = self.intents.writes.entry(name(write, *last)).or_default();
             ids.push(id);
-            let holders = self.intents.holders.entry(id).or_default();
-            holders.push((to, sim.nodes[to].disk_changes));
+            self.intents.holders.entry(id).or_default().push(to);
         }
     }
 
@@ -92,14 +91,8 @@ impl DataPlane {
     /// Reads would rarely show the loss, because clients overwrite the key.
     pub(crate) fn check_intents_delivered(&self, sim: &Sim) -> Result<(), Broken> {
         let minted: BTreeSet<_> = sim.history.dots.values().collect();
-        // Damage can destroy an intent on a disk that stays in use.
-        let may_be_lost = |&(at, disk_changes): &(usize, u64)| {
-            let holder = &sim.nodes[at];
-            holder.disk_changes != disk_changes || holder.is_spare || sim.mix.damage.is_some()
-        };
         let is_promised = |op: &&Op| {
-            let is_holder_lost = self.intents.holders[&op.id].iter().any(may_be_lost);
-            op.terms.ownerless && sim.promises.must_deliver(op, is_holder_lost)
+            op.terms.ownerless && sim.promises.must_deliver(op, &self.intents.holders[&op.id])
         };
         for ((key, last, _), ids) in &self.intents.writes {
             let mut ops = ids.iter().map(|&id| sim.history.op(id));

@@ -14,6 +14,7 @@ use crate::queue::{MILLI, Moment, SECOND};
 use crate::world::Event;
 use crate::world::checks::contents::check_contents;
 use crate::world::control::ControlPlane;
+use crate::world::losses::lose_disk;
 use crate::world::state::Sim;
 
 const TICK: Moment = 200 * MILLI;
@@ -24,6 +25,10 @@ pub(in crate::world) fn tick(sim: &mut Sim, control: &mut ControlPlane) {
     let pauses = sim.mix.damage == Some(DamageMix::Alone)
         && sim.nodes.iter().any(|one| one.injected.remains);
     for at in 0..sim.nodes.len() {
+        // Healing may drop a whole range, which includes writes that arrived after the damage.
+        if sim.nodes[at].injected.remains && !sim.nodes[at].is_spare {
+            lose_disk(sim, at);
+        }
         if sim.nodes[at].paused_until <= sim.now && !sim.nodes[at].is_spare {
             run_healer(sim, at);
             check_identity(sim, at);
@@ -134,7 +139,7 @@ fn strike_twice(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
     }
     if wipes {
         sim.report.wiped += 1;
-        sim.lose_disk();
+        lose_disk(sim, other);
         control.wipe_and_join(sim, other);
         sim.nodes[other].injected.was_wiped = true;
     }
@@ -144,10 +149,10 @@ fn strike_all(sim: &mut Sim) {
     if sim.report.files_damaged > 0 || sim.now < sim.began + 5 * SECOND {
         return;
     }
-    sim.lose_disk();
     for at in 0..sim.nodes.len() {
         compact(sim, at);
         sim.nodes[at].damage_first_keys();
+        lose_disk(sim, at);
         sim.report.files_damaged += 1;
     }
 }
@@ -179,7 +184,7 @@ fn strike(sim: &mut Sim, at: usize) {
         };
         if let Some(done) = done {
             sim.report.files_damaged += 1;
-            sim.lose_disk();
+            lose_disk(sim, at);
             sim.log(|| format!("n{at} {done}"));
         }
     }
@@ -256,6 +261,7 @@ fn rebuild_if_confirmed(sim: &mut Sim, control: &mut ControlPlane, at: usize) {
     }) {
         drop(present);
         sim.report.rebuilt += 1;
+        lose_disk(sim, at);
         control.wipe_and_join(sim, at);
     }
 }

@@ -13,6 +13,7 @@ use crate::world::Event;
 use crate::world::checks::epochs::check_plan;
 use crate::world::control::ControlPlane;
 use crate::world::health::is_healthy;
+use crate::world::losses::lose_disk;
 use crate::world::state::Sim;
 
 impl Faults {
@@ -76,13 +77,13 @@ impl Faults {
         if reshapes(sim, 0.5) {
             add_spare(sim, control);
         }
+        lose_disk(sim, member);
         sim.note_stop(member);
         sim.nodes[member].crash(CrashMode::LoseAll);
         sim.nodes[member].is_spare = true;
         sim.nodes.dead = Some(node);
         control.epochs.by_operator.insert(node);
         control.epochs.may_move = true;
-        sim.lose_disk();
         let end = sim.began + sim.mix.faults_for;
         sim.queue
             .push(end.min(sim.now + unnoticed_for), Event::Remove { node });
