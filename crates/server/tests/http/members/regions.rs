@@ -116,3 +116,38 @@ async fn region_that_is_down_is_removed_without_its_reports() {
     n1.until(|now| now["nodes"]["healthy"] == 2).await;
     n1.must("regions/us/remove", json!({})).await;
 }
+
+/// `n5` is no replica, so it has nothing to ship. Only its intent can keep the region.
+#[tokio::test]
+#[ignore = "slow"]
+async fn region_is_not_removed_while_a_running_node_holds_an_intent() {
+    let n1 = start_in("eu", "n1", None).await;
+    let settings = json!({"replicas": 1, "auto_rebalance": false});
+    n1.must("settings", settings).await;
+    let _n2 = start_in("eu", "n2", Some(&n1)).await;
+    let n3 = start_in("us", "n3", Some(&n1)).await;
+    let n4 = start_in("us", "n4", Some(&n1)).await;
+    let replicas = json!({"region_replicas": {"eu": 1, "us": 2}});
+    n1.must("settings", replicas).await;
+    let is_settled = |now: &Value| now["regions"][1]["state"] == "serving" && now["moves"] == 0;
+    n1.until(is_settled).await;
+    let mut eu = Client::connect(n1.address).await;
+    eu.create_namespace(&json!({"name": "carts"})).await;
+    let n5 = start_in("us", "n5", Some(&n1)).await;
+    n5.until(is_settled).await;
+
+    drop((n3, n4));
+    n1.until(|now| now["nodes"]["healthy"] == 3).await;
+    let mut us = Client::connect(n5.address).await;
+    let path = "/v1/namespaces/carts/raw/ada?sloppy=true&w=1";
+    let held = us.put(path, b"milk").await;
+    assert!(held.status < 300, "{}", held.json());
+    let refused = n1.change("regions/us/remove", json!({})).await;
+    assert_eq!(refused.status, 409, "{}", refused.json());
+    assert!(refused.json().to_string().contains("n5 may hold"));
+
+    // A purge deletes the intents of its namespace.
+    let mut eu = Client::connect(n1.address).await;
+    assert!(eu.delete("/v1/namespaces/carts?purge=true").await.status < 300);
+    n1.must("regions/us/remove", json!({})).await;
+}
