@@ -23,7 +23,7 @@ use self::columns::{APOSTROPHE, Column, PERCENT};
 pub(super) use self::import::ImportCsv;
 use super::export::{ExportArgs, Layout, Scan, name_of};
 use super::loss::Loss;
-use super::output::Output;
+use super::output::{Output, format_extension};
 use super::{collections, large, values};
 
 /// The columns of an export, in order. Only counters and sets have the last one.
@@ -45,27 +45,26 @@ const EXPORTED: [Column; 9] = [
 /// which `import csv` removes. Binary keys and values are written in base64.
 #[derive(Args, Debug)]
 pub struct ExportCsv {
-    #[command(flatten)]
-    dialect: Dialect,
+    /// Character that separates the cells. The default is a tab for a file named `*.tsv` or `*.tsv.gz`,
+    /// and otherwise a comma.
+    #[arg(long, value_enum)]
+    delimiter: Option<Delimiter>,
+    /// Write no apostrophes and no byte order mark, for programs other than spreadsheets.
+    #[arg(long)]
+    verbatim: bool,
     #[command(flatten)]
     export: ExportArgs,
 }
 
 /// The layout of an export.
-#[derive(Args, Debug)]
 struct Dialect {
-    /// Character that separates the cells.
-    #[arg(long, value_enum, default_value_t)]
     delimiter: Delimiter,
-    /// Write no apostrophes and no byte order mark, for programs other than spreadsheets.
-    #[arg(long)]
     verbatim: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 #[repr(u8)]
 enum Delimiter {
-    #[default]
     #[value(alias = ",")]
     Comma = b',',
     #[value(alias = ";")]
@@ -80,7 +79,15 @@ impl ExportCsv {
     /// # Errors
     /// If the server stays unavailable or the file cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        self.export.run(client, format, &self.dialect)
+        let implied = match self.export.file.as_deref().map(format_extension) {
+            Some(extension) if extension == "tsv" => Delimiter::Tab,
+            _ => Delimiter::Comma,
+        };
+        let dialect = Dialect {
+            delimiter: self.delimiter.unwrap_or(implied),
+            verbatim: self.verbatim,
+        };
+        self.export.run(client, format, &dialect)
     }
 }
 

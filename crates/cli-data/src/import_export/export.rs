@@ -47,7 +47,7 @@ pub(super) trait Layout {
 #[derive(Args, Debug)]
 pub(super) struct ExportArgs {
     /// Output file, which is compressed if its name ends in `.gz`. Omit it or pass `-` to write to stdout.
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     #[command(flatten)]
     scan: ScanArgs,
 }

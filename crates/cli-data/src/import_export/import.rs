@@ -5,8 +5,10 @@
 //! so it does not depend on byte offsets, which change when an editor saves the corrected file.
 //!
 //! `reader` fills the windows, `writes` has their items, and `fields` selects the fields of a foreign file.
+//! `lookahead` checks that a JSON file has those fields.
 
 mod fields;
+pub(super) mod lookahead;
 mod reader;
 mod writes;
 
@@ -40,7 +42,8 @@ pub(super) struct ImportArgs {
     /// Input file, which may be compressed with gzip. Omit it or pass `-` to read stdin.
     file: Option<PathBuf>,
     /// Read only these fields or columns, and ignore all others. `FIELD=NAME` reads a field from
-    /// another name, as in `key=id,value=body,ttl`.
+    /// another name, as in `key=id,value=body,ttl`. The fields `encoding`, `escape` and `key64` still
+    /// apply, unless an entry such as `encoding=` turns them off.
     #[arg(long, value_name = "LIST")]
     pub(super) fields: Option<Fields>,
     /// Whether an item without `expires_at` and `ttl` gets the namespace's default TTL or never
@@ -140,6 +143,16 @@ impl ImportArgs {
             })?;
         }
         Ok((file, progress))
+    }
+}
+
+/// Converts an error that occurs before the first write.
+pub(super) fn refusal(error: InputError) -> anyhow::Error {
+    match error {
+        InputError::Io(error) => anyhow::Error::from(error).context("cannot read the input"),
+        InputError::Invalid { line, why } => {
+            UsageError::new(format!("nothing was imported: line {line}: {why}")).into()
+        }
     }
 }
 

@@ -1,21 +1,24 @@
 //! The `import ndjson` command. Each item is a JSON object with a key, its
 //! value and its expiry time, or with a part of a collection or of a large value.
 
+use std::io::BufRead;
+
 use anyhow::Result;
 use clap::Args;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use ringwood_cli_core::client::Client;
-use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::text_input::InputError;
 use ringwood_cli_core::text_input::json::JsonObjects;
-use ringwood_cli_core::text_input::{InputError, TextReader};
-use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::ui::output::Format;
 use serde::de::{Error as _, IgnoredAny, IntoDeserializer};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::collections::Part;
 use super::import::{
-    Fields, ImportArgs, MissingTtl, Put, RECORD_LEN_MAX, Record, Source, Write, key_of,
+    Fields, ImportArgs, MissingTtl, Put, RECORD_LEN_MAX, Record, Source, Write, key_of, lookahead,
+    refusal,
 };
 use super::kind::Kind;
 use super::large::Upload;
@@ -44,12 +47,28 @@ impl ImportNdjson {
     /// If the input cannot be read, or the server stays unavailable or rejects the whole import.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let items = Items {
-            objects: JsonObjects::new(self.import.open()?, RECORD_LEN_MAX),
+            objects: JsonObjects::new(self.open()?, RECORD_LEN_MAX),
             encoding: self.encoding,
             fields: self.import.fields.clone(),
-            format,
         };
         self.import.run(client, format, items)
+    }
+
+    /// Opens the input, and checks that it has the fields that `--fields` lists.
+    fn open(&self) -> Result<Box<dyn BufRead>> {
+        let input = self.import.open()?;
+        let Some(fields) = &self.import.fields else {
+            return Ok(Box::new(input));
+        };
+        match lookahead::find_missing(input, fields).map_err(refusal)? {
+            (text, None) => Ok(text),
+            (_, Some(name)) => {
+                let message = format!(
+                    "nothing was imported: --fields names {name:?}, but no item has such a field"
+                );
+                Err(UsageError::new(message).into())
+            }
+        }
     }
 }
 
@@ -83,6 +102,8 @@ struct Item {
     more: Option<bool>,
     /// Shows that the item is the response to a read, so its value has no expiry unless it names one.
     version: Option<IgnoredAny>,
+    /// The lease of the key in the response to a read.
+    lease: Option<IgnoredAny>,
     // These fields describe the original write and do not apply to the import.
     #[serde(rename = "revision")]
     _revision: IgnoredAny,
@@ -100,21 +121,17 @@ struct Item {
 
 /// The source of an import.
 struct Items {
-    objects: JsonObjects<TextReader<'static>>,
+    objects: JsonObjects<Box<dyn BufRead>>,
     encoding: DefaultEncoding,
     fields: Option<Fields>,
-    format: Format,
 }
 
 impl Source for Items {
     fn next(&mut self) -> Result<Option<Record>, InputError> {
         let Some(mut object) = self.objects.next()? else {
-            for name in self.fields.iter().flat_map(Fields::never_found) {
-                output::warn(self.format, &format!("no item has the field {name:?}"));
-            }
             return Ok(None);
         };
-        if let Some(fields) = &mut self.fields {
+        if let Some(fields) = &self.fields {
             object = fields.select(&object)?;
         }
         let line = object.line;
@@ -189,6 +206,7 @@ impl Items {
         };
         let mut put = Put::new(entry, item.ttl.map(as_integer))?;
         put.kind = Kind::of_item(item.conflicts.as_deref())?;
+        put.has_lease = item.lease.is_some();
         if item.version.is_some() {
             put.missing_ttl = Some(MissingTtl::Never);
         } else if item.encoding == Some(Encoding::Base64) && self.fields.is_none() {

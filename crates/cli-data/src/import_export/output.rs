@@ -4,6 +4,7 @@
 //! like a whole one. A name that ends in `.gz` selects gzip. An export with a journal ends a gzip member
 //! at each length that the journal records, so a later run can truncate the file there and append.
 
+use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::mem;
@@ -20,7 +21,7 @@ use super::journal::Progress;
 /// The size of the writes to the output.
 const BUFFER_LEN: usize = 128 << 10;
 /// The extensions of the compressed formats that an export cannot write.
-const OTHER_COMPRESSIONS: [&str; 6] = ["bz2", "lz4", "tgz", "xz", "zip", "zst"];
+pub(super) const OTHER_COMPRESSIONS: [&str; 6] = ["bz2", "lz4", "tgz", "xz", "zip", "zst"];
 
 /// The buffered output of an export. Dropping it leaves an earlier file unchanged.
 pub(super) struct Output {
@@ -138,6 +139,15 @@ impl Write for Sink {
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
+    }
+}
+
+/// Returns the extension of `path` in lower case. For a name that ends in `.gz`, it is the one before that.
+pub(super) fn format_extension(path: &Path) -> OsString {
+    let extension = |path: &Path| path.extension().unwrap_or_default().to_ascii_lowercase();
+    match extension(path) {
+        last if last == "gz" => extension(&path.with_extension("")),
+        last => last,
     }
 }
 

@@ -14,13 +14,14 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ringwood_api::json::EntryReply;
 use ringwood_cli_core::client::Client;
-use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::{Format, printable};
 
 use super::export::{Scan, ScanArgs, drop_content_type, newest};
 use super::large::Download;
 use super::loss::Loss;
+use super::output::{OTHER_COMPRESSIONS, format_extension};
 use super::summary::Summary;
 use super::{collections, values};
 
@@ -46,6 +47,7 @@ impl ExportTree {
     /// # Errors
     /// If the server stays unavailable or the directory cannot be written.
     pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
+        self.refuse_archive_name()?;
         let directory = Some(&*self.directory);
         fs::create_dir_all(&self.directory).with_context(|| self.cannot_write())?;
         let retry = Retry::new(&self.scan.retry);
@@ -64,6 +66,23 @@ impl ExportTree {
             scan.save()?;
         }
         scan.finish(format)
+    }
+
+    /// Refuses to create a directory whose name asks for an archive.
+    fn refuse_archive_name(&self) -> Result<(), UsageError> {
+        let extension = format_extension(&self.directory);
+        let is_archive =
+            extension == "tar" || OTHER_COMPRESSIONS.iter().any(|&one| extension == one);
+        if !is_archive || self.directory.is_dir() {
+            return Ok(());
+        }
+        let message = format!(
+            "`export tree` writes a directory, but {} is the name of an archive; nothing was exported",
+            self.directory.display()
+        );
+        let help =
+            "export to a directory and archive that, or use `export ndjson` for a single file";
+        Err(UsageError::new(message).with_help(help))
     }
 
     /// Writes the file of one key, and records what it cannot hold.

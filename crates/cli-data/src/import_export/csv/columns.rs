@@ -150,6 +150,8 @@ pub(super) struct Columns {
     columns: Vec<Option<Column>>,
     /// Whether the user ignores the cells that have no title.
     ignores_untitled: bool,
+    /// Whether `--fields` has selected the columns.
+    is_selection: bool,
     encoding: Encoding,
 }
 
@@ -178,11 +180,10 @@ impl Columns {
             };
             columns.push(column);
         }
-        for column in Column::ALL
-            .into_iter()
-            .filter(|_| arguments.fields.is_some())
-        {
-            if let Some(title) = arguments.title(column)
+        for column in Column::ALL {
+            if let Some(fields) = &arguments.fields
+                && fields.is_listed(column.name())
+                && let Some(title) = arguments.title(column)
                 && !columns.contains(&Some(column))
             {
                 return Err(format!(
@@ -194,6 +195,7 @@ impl Columns {
             titles,
             columns,
             ignores_untitled: arguments.ignores(""),
+            is_selection: arguments.fields.is_some(),
             encoding: arguments.encoding.into(),
         })
     }
@@ -218,11 +220,8 @@ impl Columns {
             None | Some("") => false,
             Some(APOSTROPHE | PERCENT) => true,
             Some(other) => {
-                return Err(invalid(
-                    Column::Escape,
-                    other,
-                    "`apostrophe`, `percent` or empty",
-                ));
+                let expected = "`apostrophe`, `percent` or empty";
+                return Err(self.invalid_notation(Column::Escape, other, expected));
             }
         };
         let text = |column| {
@@ -232,14 +231,14 @@ impl Columns {
             })
         };
         let setting = |column| text(column).map(str::trim).filter(|cell| !cell.is_empty());
-        let encoding = setting(Column::Encoding).map(parse_encoding).transpose()?;
+        let encoding = setting(Column::Encoding).map(|cell| self.parse_encoding(cell));
         let entry = EntryReply {
             key: text(Column::Key)
                 .filter(|key| !key.is_empty())
                 .map(Into::into),
             key64: setting(Column::Key64).map(Into::into),
             value: text(Column::Value).map(Into::into),
-            encoding: Some(encoding.unwrap_or(self.encoding)),
+            encoding: Some(encoding.unwrap_or(Ok(self.encoding))?),
             content_type: setting(Column::ContentType).map(|cell| match escape {
                 Some(PERCENT) => percent_decode_str(cell).decode_utf8_lossy().into_owned(),
                 _ => cell.to_owned(),
@@ -250,7 +249,7 @@ impl Columns {
         let mut put = Put::new(entry, setting(Column::Ttl).map(parse_ttl).transpose()?)?;
         put.kind = Kind::of_item(setting(Column::Conflicts))?;
         // Before 0.20.0, an export had no column `ttl` in which to write `never`.
-        if self.is_export() && !self.columns.contains(&Some(Column::Ttl)) {
+        if self.is_export() && !self.is_selection && !self.columns.contains(&Some(Column::Ttl)) {
             put.missing_ttl = Some(MissingTtl::Never);
         }
         Ok(put)
@@ -294,12 +293,21 @@ impl Columns {
         }
         Ok(())
     }
-}
 
-fn parse_encoding(cell: &str) -> Result<Encoding, String> {
-    let name = <EncodingName as clap::ValueEnum>::from_str(cell, true);
-    name.map(Encoding::from)
-        .map_err(|_| invalid(Column::Encoding, cell, "utf8 or base64"))
+    fn parse_encoding(&self, cell: &str) -> Result<Encoding, String> {
+        let name = <EncodingName as clap::ValueEnum>::from_str(cell, true);
+        name.map(Encoding::from)
+            .map_err(|_| self.invalid_notation(Column::Encoding, cell, "utf8 or base64"))
+    }
+
+    /// Describes an invalid cell of a column that applies although `--fields` may not list it.
+    fn invalid_notation(&self, column: Column, cell: &str, expected: &str) -> String {
+        let why = invalid(column, cell, expected);
+        match self.is_selection {
+            true => format!("{why}; {}", Fields::how_to_ignore(column.name())),
+            false => why,
+        }
+    }
 }
 
 fn parse_expiry(cell: &str) -> Result<u64, String> {

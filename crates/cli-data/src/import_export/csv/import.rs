@@ -1,15 +1,15 @@
 //! The `import csv` command.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use ringwood_cli_core::client::Client;
-use ringwood_cli_core::outcome::{Outcome, UsageError};
+use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::text_input::table::{Quotes, Row, Table};
 use ringwood_cli_core::text_input::{InputError, TextReader};
 use ringwood_cli_core::ui::output::{self, Format};
 
 use super::columns::{ColumnArgs, Columns};
-use crate::import_export::import::{ImportArgs, RECORD_LEN_MAX, Record, Source, Write};
+use crate::import_export::import::{ImportArgs, RECORD_LEN_MAX, Record, Source, Write, refusal};
 
 /// Import keys from a CSV file with a header row.
 ///
@@ -36,15 +36,8 @@ impl ImportCsv {
     /// rejects the whole import.
     pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
         self.columns.fields.clone_from(&self.import.fields);
-        let rows = match Rows::open(self.import.open()?, &self.columns, self.quotes, format) {
-            Ok(rows) => rows,
-            Err(InputError::Io(error)) => return Err(error).context("cannot read the input"),
-            Err(InputError::Invalid { line, why }) => {
-                let message = format!("nothing was imported: line {line}: {why}");
-                return Err(UsageError::new(message).into());
-            }
-        };
-        self.import.run(client, format, rows)
+        let rows = Rows::open(self.import.open()?, &self.columns, self.quotes, format);
+        self.import.run(client, format, rows.map_err(refusal)?)
     }
 }
 
@@ -53,6 +46,9 @@ struct Rows {
     table: Table<TextReader<'static>>,
     columns: Columns,
     format: Format,
+    /// The line that has shown that quotes are data.
+    literal_line: Option<usize>,
+    has_warned_of_quotes: bool,
 }
 
 impl Rows {
@@ -78,27 +74,35 @@ impl Rows {
             table,
             columns,
             format,
+            literal_line: None,
+            has_warned_of_quotes: false,
         })
+    }
+
+    /// Warns at the first row whose cells depend on the inference that quotes are data.
+    fn warn_of_literal_quotes(&mut self, row: &Row) {
+        if self.has_warned_of_quotes || !self.table.has_inferred_literal_quotes() {
+            return;
+        }
+        let evidence = *self.literal_line.get_or_insert(row.line);
+        if row.cells.iter().any(|cell| cell.starts_with('"')) {
+            let warning = format!(
+                "line {evidence} shows that quotes are data in this file, so line {} keeps its quotes \
+                 and each line is one row; if they enclose cells, pass `--quotes csv`",
+                row.line
+            );
+            output::warn(self.format, &warning);
+            self.has_warned_of_quotes = true;
+        }
     }
 }
 
 impl Source for Rows {
     fn next(&mut self) -> Result<Option<Record>, InputError> {
-        let was_literal = self.table.has_inferred_literal_quotes();
         let Some(row) = self.table.next()? else {
             return Ok(None);
         };
-        if !was_literal
-            && self.table.has_inferred_literal_quotes()
-            && row.cells.iter().any(|cell| cell.starts_with('"'))
-        {
-            let warning = format!(
-                "line {} shows that quotes are data in this file, so each line is one row; if they \
-                 enclose cells, pass `--quotes csv`",
-                row.line
-            );
-            output::warn(self.format, &warning);
-        }
+        self.warn_of_literal_quotes(&row);
         let put = self.columns.put(&row.cells);
         let put = put.map_err(|why| InputError::at(row.line, why))?;
         if matches!(

@@ -164,7 +164,7 @@ impl<'a, S: Source> Reader<'a, S> {
                         .map_or(WINDOW_BYTES, |len| len.min(WINDOW_BYTES));
                 }
                 match write.expires_at() {
-                    _ if self.needs_strong(&write) => {}
+                    _ if self.needs_strong(&write) || write.has_lease() => {}
                     Some(at) if at <= now => omissions.push(expired(write.key(), at)),
                     _ => write.add_to(window),
                 }
@@ -218,6 +218,10 @@ impl<'a, S: Source> Reader<'a, S> {
         let (loss, why) = if self.needs_strong(write) {
             let why = "only a strong namespace can hold this Redis type";
             (Loss::Collections, why)
+        } else if write.has_lease() {
+            let why = "the key is left out, because its copy would outlive its lease; `export ndjson` \
+                       writes the end of the lease as an expiry time";
+            (Loss::Leases, why)
         } else if has_siblings && self.kind != Kind::Siblings {
             let why = "this namespace keeps only the newest value; to keep all, import into a \
                        namespace with `--conflicts siblings`";

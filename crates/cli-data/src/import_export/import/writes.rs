@@ -36,6 +36,8 @@ pub(in crate::import_export) struct Put {
     pub(in crate::import_export) missing_ttl: Option<MissingTtl>,
     /// Whether an export has marked the item as a counter or as an element of a set.
     pub(in crate::import_export) kind: Kind,
+    /// Whether the item names a lease. Such an item does not say when that lease ends.
+    pub(in crate::import_export) has_lease: bool,
 }
 
 /// The expiry of an item that has neither `expires_at` nor `ttl`.
@@ -65,6 +67,10 @@ impl Write {
             Self::Put(put) | Self::Large(_, put) => put.entry.content_type.as_deref(),
             Self::Part(_) => None,
         }
+    }
+
+    pub(super) fn has_lease(&self) -> bool {
+        matches!(self, Self::Put(put) | Self::Large(_, put) if put.has_lease)
     }
 
     /// Decides the expiry of a value that has none. The user's choice takes precedence.
@@ -144,6 +150,7 @@ impl Put {
             ttl,
             missing_ttl: Some(MissingTtl::Default),
             kind: Kind::Values,
+            has_lease: false,
         }))
     }
 

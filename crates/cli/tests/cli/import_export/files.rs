@@ -97,6 +97,8 @@ fn name_of_the_file_selects_gzip() {
     }
     run_in(here, &node, "export ndjson x.zst").assert_exit(2, "cannot write the format .zst");
     assert!(!here.join("x.zst").exists());
+    run_in(here, &node, "export csv x.tsv.gz --verbatim").assert_ok();
+    assert!(gunzip(&here.join("x.tsv.gz")).starts_with(b"key\tvalue\t"));
 }
 
 #[test]
