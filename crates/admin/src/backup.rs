@@ -12,6 +12,7 @@
 //! | `operations` | Starts, cancels and reports jobs |
 //! | `leader` | Runs the phases of a job, and the schedule |
 //! | `points` | Takes and maintains recovery points, beside the jobs |
+//! | `history_check` | Checks every minute that the schedule's target still has its backups |
 //! | `worker`, `assignment` | Runs the tasks of this node, under a lease and a throttle |
 //! | `members` | Sends requests to the workers |
 //! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
@@ -23,6 +24,7 @@
 
 mod assignment;
 mod client_writes;
+mod history_check;
 mod keys;
 mod leader;
 mod members;
@@ -79,6 +81,7 @@ impl BackupRuntime {
         tokio::join!(
             leader::run(self),
             points::run(self),
+            history_check::run(self),
             self.worker.serve_peers()
         );
     }

@@ -24,10 +24,13 @@ use futures_util::FutureExt;
 use ringwood_backup::PointState;
 use ringwood_backup::ledger::Ledger;
 use ringwood_backup::points::{Scrub, Timing};
+use ringwood_service::Result;
 use ringwood_service::backup::Known;
 use tokio::time::timeout;
 
 use super::BackupRuntime;
+use super::operations::Backups;
+use super::target::{Target, TargetUrl};
 
 /// How often a node reads the ledger.
 const TICK: Duration = Duration::from_secs(1);
@@ -81,6 +84,16 @@ impl Tenure<'_> {
 
     fn report(&self, change: impl FnOnce(&mut PointState)) {
         change(&mut self.runtime.worker.point_state());
+    }
+
+    /// Fails if the target is a directory that has lost its backups, such as a bare mount point.
+    async fn check_mount(&self, target: &Target) -> Result<()> {
+        let url = TargetUrl::parse(&self.settings.url)?;
+        if url.directory().is_none() {
+            return Ok(());
+        }
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        Box::pin(Backups::new(self.runtime).check_history(&ledger, &url, Ok(target))).await
     }
 }
 

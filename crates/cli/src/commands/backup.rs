@@ -120,6 +120,7 @@ impl Create {
             allow_plain: self.plain.allow_plain,
             rate: self.throttle.bytes_per_second(),
         };
+        job::warn_of_omitted_leases(client, format);
         job::run(client, client.admin().back_up(&body), self.detach, format)
     }
 }
@@ -139,7 +140,7 @@ impl Verify {
 fn list(client: &Client, url: &str, format: Format) -> Result<()> {
     let list = job::send(client.admin().backups(url))?;
     if list.backups.is_empty() && list.windows.is_empty() && format == Format::Table {
-        output::note(format, "the target holds no backups");
+        output::info(format, "the target holds no backups");
         return Ok(());
     }
     output::show(format, &list, |list| rows::backups(&list.backups))?;

@@ -26,6 +26,7 @@ mod selection;
 mod shards;
 mod tenants;
 mod trash;
+mod unmounts;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

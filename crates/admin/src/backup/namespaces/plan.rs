@@ -64,9 +64,36 @@ impl RestoredNamespaces<'_> {
             }
         }
         self.plan_settings(&mut restore, request.overwrite).await?;
+        self.list_new_lease_ids(&mut restore)?;
         self.reserve_etcd_revisions(&restore, request, ledger)
             .await?;
         Ok(restore)
+    }
+
+    /// Lists it as a change if leases can get new ids. The id of a lease selects its shard, and another
+    /// cluster hashes the lease's keys to other shards.
+    fn list_new_lease_ids(&self, restore: &mut Restore) -> Result<()> {
+        const NAMES_MAX: usize = 10;
+        if self.is_own || !self.manifest.has_leases {
+            return Ok(());
+        }
+        let mut names = Vec::new();
+        for target in &restore.targets {
+            let policy = self.policy(target)?;
+            if policy.is_strong() && (policy.shard_count() > 1 || policy.auto_split) {
+                names.push(target.name.clone());
+            }
+        }
+        let others = names.split_off(names.len().min(NAMES_MAX)).len();
+        names.extend((others > 0).then(|| format!("{others} more namespaces")));
+        if !names.is_empty() {
+            restore.settings.changed.push(format!(
+                "the id of any lease in {} whose keys belong to another shard in this cluster, so its \
+                 holder cannot renew it",
+                names.join(", ")
+            ));
+        }
+        Ok(())
     }
 
     /// Makes the restored namespaces show later revisions to etcd's clients than their originals have.

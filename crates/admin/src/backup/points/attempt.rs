@@ -100,6 +100,8 @@ impl<'a> Attempts<'a> {
         origin.etcd_revisions = report::etcd_revisions(backend, &namespaces).await?;
         origin.highest_generation = report::highest_generation(backend);
         let settings = report::cluster_settings(backend).await;
+        // The directory may have been unmounted during the reads.
+        self.tenure.check_mount(target).await?;
         let point = NewPoint {
             cut,
             time: now(),

@@ -247,6 +247,13 @@ impl Writer<'_> {
             Err(_) => self.failed_points.saturating_add(1),
         };
         let Taken { cut, committed } = taken?;
+        // ORDER: report a point only if its directory was still mounted after the commit.
+        if committed.is_written
+            && let Err(error) = self.tenure.check_mount(target).await
+        {
+            self.chain = None;
+            return Err(error);
+        }
         let node = &self.tenure.runtime.backend.node;
         self.tenure.report(|state| {
             state.confirmed = chain.confirmed();

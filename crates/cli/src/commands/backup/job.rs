@@ -29,6 +29,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long polling continues while no server reports the job. It covers a restart.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// The first peer protocol whose backups have leases.
+const LEASES_PROTOCOL: u16 = 18;
 
 const HOW_TO_FOLLOW: &str =
     "Follow it with `ringwood backup status --wait`, or stop it with `ringwood backup cancel`";
@@ -151,6 +153,19 @@ pub(super) fn effects(job: &JobReply) -> impl Iterator<Item = String> {
         .chain(kept)
         .map(|(verb, one)| format!("the restore {verb} {}", output::single_line(one)))
         .chain(expired)
+}
+
+/// Warns if the cluster has strong namespaces, but cannot back up their leases before its upgrade is finished.
+pub(super) fn warn_of_omitted_leases(client: &Client, format: Format) {
+    let client = client.with_timeout(POLL_TIMEOUT);
+    if let Ok(cluster) = client.admin().cluster().wait()
+        && cluster.shards.count > 0
+        && (1..LEASES_PROTOCOL).contains(&cluster.peer_protocol)
+    {
+        let warning = "backups omit leases and their keys until the upgrade to 0.20.0 is finished; \
+                       upgrade every node, and run `ringwood cluster upgrade finish`";
+        output::warn(format, warning);
+    }
 }
 
 fn warn_of_late_writes(job: &JobReply, format: Format) {

@@ -1,5 +1,7 @@
 //! The `backup prune` command, which removes old backups from a target.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use ringwood_api::json::{JobReply, PruneBody};
@@ -70,6 +72,7 @@ impl Prune {
                     describe_removal(&planned, &body)
                 ))?,
             }
+            explain_kept_bases(client, &body, format);
             return Ok(Outcome::Done);
         }
         if !self.yes && confirm::is_possible() && !is_confirmed(client, &body)? {
@@ -78,6 +81,26 @@ impl Prune {
         }
         job::run(client, client.admin().prune(&body), self.detach, format)?;
         Ok(Outcome::Done)
+    }
+}
+
+/// Says why `--keep` and `--keep-within` spare the bases of recovery points, if the target has any.
+fn explain_kept_bases(client: &Client, body: &PruneBody, format: Format) {
+    if format == Format::Json || (body.keep.is_none() && body.keep_within.is_none()) {
+        return;
+    }
+    let Ok(list) = job::send(client.admin().backups(&body.url)) else {
+        return;
+    };
+    let bases = list.windows.iter().flat_map(|window| &window.backups);
+    let bases = BTreeSet::from_iter(bases.filter(|id| !body.ids.contains(id)));
+    if !bases.is_empty() {
+        let text = format!(
+            "the limits do not apply to {} on which recovery points build; `--id ID --with-points` \
+             removes such a backup with its points",
+            describe::count(bases.len() as u64, "backup")
+        );
+        output::info(format, text);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use ringwood_api::json::{BackupStatus, ScheduleBody};
+use ringwood_api::json::{BackupStatus, ScheduleBody, ScheduleReply};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::ui::confirm;
@@ -20,9 +20,10 @@ const FIRST_POINT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Set, show or remove the schedule of recovery points or regular backups.
 ///
 /// With --keep-for, each period adds a recovery point for `ringwood restore --to`. The cluster stores
-/// one schedule, and a new one replaces it. Ending the points in this way needs a confirmation. Setting
-/// the schedule also accepts that its target has lost earlier backups. The first backup starts at once, and
-/// the command follows it. Without arguments, the command prints the current schedule.
+/// one schedule, and a new one replaces it. The command asks for confirmation if the new schedule ends the
+/// points, or keeps less in the same target. Setting the schedule also accepts that its target has lost
+/// earlier backups. The first backup starts at once, and the command follows it.
+/// Without arguments, the command prints the current schedule.
 #[derive(Args, Debug)]
 #[command(
     mut_arg("rate", |rate| rate.requires("target")),
@@ -49,7 +50,7 @@ pub(crate) struct Schedule {
     throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
-    /// Skip the confirmation prompt when regular backups replace a schedule of recovery points.
+    /// Skip the confirmation prompt when the new schedule ends the recovery points, or keeps less.
     #[arg(short, long)]
     yes: bool,
     /// Remove the schedule. Existing backups stay, and a running one continues.
@@ -84,11 +85,12 @@ impl Schedule {
             rate: self.throttle.bytes_per_second(),
         };
         let before = job::status(client)?;
-        if !self.yes && body.keep_for.is_none() {
-            confirm_end_of_points(&before)?;
+        if let Some(current) = before.schedule.as_ref().filter(|_| !self.yes) {
+            confirm_replacement(current, &body)?;
         }
         let status = job::send(client.admin().schedule(&body))?;
         report_replaced(&before, format);
+        job::warn_of_omitted_leases(client, format);
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));
@@ -110,14 +112,26 @@ impl Schedule {
     }
 }
 
-/// Asks the operator whether regular backups may replace the schedule, if it takes recovery points.
-fn confirm_end_of_points(status: &BackupStatus) -> Result<()> {
-    let Some(points) = (status.schedule.as_ref()).filter(|one| one.keep_for.is_some()) else {
-        return Ok(());
+/// Asks the operator whether `new` may replace the `current` schedule, if it ends the recovery points or
+/// deletes anything that the current one keeps.
+fn confirm_replacement(current: &ScheduleReply, new: &ScheduleBody) -> Result<()> {
+    let is_same_target = current.url.trim_end_matches('/') == new.url.trim_end_matches('/');
+    let loss = match (current.keep_for, new.keep_for, new.keep) {
+        (Some(_), None, _) => "end its recovery points".to_owned(),
+        (Some(before), Some(age), _) if is_same_target && age < before => format!(
+            "delete its recovery points that are older than {}",
+            Span(age.saturating_mul(1000))
+        ),
+        (None, None, Some(keep))
+            if is_same_target && current.keep.is_none_or(|before| keep < before) =>
+        {
+            format!("delete its backups, except the latest {keep}")
+        }
+        _ => return Ok(()),
     };
     let effect = format!(
-        "a cluster has one schedule, so this would end its recovery points ({})",
-        output::single_line(&rows::describe_schedule(points))
+        "a cluster has one schedule, so this would {loss} (the current schedule: {})",
+        output::single_line(&rows::describe_schedule(current))
     );
     let refused = format!("{effect}; nothing was changed");
     let is_confirmed = confirm::ask(&format!("{effect}. Continue?"), &refused)?;

@@ -100,3 +100,17 @@ fn restored_lock_stays_with_its_lease_and_gets_a_higher_token() {
     let lease = path(&format!("leases/{}", id(&of_value)));
     assert_eq!(get_when_available(&other, &lease)["keys"], 1);
 }
+
+#[test]
+fn restore_into_another_cluster_says_that_leases_can_get_new_ids() {
+    let site = Site::new();
+    let start = |name| Server::start_with(&site.path(name), &["--partitions=4"]);
+    let (source, other) = (start("source"), start("other"));
+    site.run(&source, "namespace create s --mode strong --shards 2");
+    let grant = json!({"ttl": 3600, "for_key": "k"});
+    must_post(&source.url, "/v1/namespaces/s/leases", &grant);
+    site.back_up(&source);
+    let plan = |node| site.run(node, "restore URL -n s --as copy --dry-run").out;
+    assert!(plan(&other).contains("changes the id of any lease in copy"));
+    assert!(!plan(&source).contains("any lease"));
+}

@@ -159,3 +159,19 @@ fn regular_backups_end_the_points_only_after_a_confirmation() {
     let replaced = site.run(&node, &format!("{nightly} --yes"));
     replaced.assert_stderr("replaced the schedule: a recovery point every");
 }
+
+#[test]
+fn schedule_keeps_less_only_after_a_confirmation() {
+    let site = Site::new();
+    let node = small_node(&site, "node");
+    let set = |limit: &str| format!("backup schedule URL --every 1h {limit}");
+    site.run(&node, &set("--keep 3"));
+    site.fails(&node, &set("--keep 2"), 2, "except the latest 2");
+    site.run(&node, &set("--keep-for 7d"));
+    site.fails(&node, &set("--keep-for 1d"), 2, "older than 1d");
+    let kept = site.json(&node, "backup schedule")["schedule"]["keep_for"].take();
+    assert_eq!(kept, 7 * 86_400);
+    site.run(&node, "backup prune URL --keep 1 --dry-run")
+        .assert_stderr("1 backup on which recovery points build");
+    site.run(&node, &set("--keep-for 1d --yes --detach"));
+}

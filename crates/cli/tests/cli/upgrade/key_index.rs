@@ -50,6 +50,11 @@ fn configuration_holds_a_node_at_the_formats_of_the_previous_release() {
     let summary = get_json(&node, "/v1/cluster");
     assert!(summary["upgrade_held"] == true && summary["peer_protocol"] == 17);
     assert!(!node.log().contains("came too late"));
+
+    must(&node, "namespace create s --mode strong");
+    let target = directory.path().join("backups");
+    must(&node, &format!("backup create file://{}", target.display()))
+        .assert_stderr("backups omit leases");
 }
 
 #[test]
