@@ -408,6 +408,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringwood_backup_history_lost{job="ringwood", instance="n1"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodBackupHistoryLost, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodBackupHistoryLost
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "The target of the backup schedule has lost its backups."
+              runbook: docs/operations/alerts.md#ringwoodbackuphistorylost
+
+  - interval: 1m
+    input_series:
       - {series: 'ringwood_backup_job_failed{job="ringwood", instance="n1"}', values: 0x14 1x45}
     alert_rule_test:
       - {alertname: RingwoodBackupFailed, eval_time: 30m, exp_alerts: []}

@@ -282,6 +282,15 @@ groups:
           summary: "The newest recovery point is {{ $value | humanizeDuration }} old."
           runbook: docs/operations/alerts.md#ringwoodrecoverypointoverdue
 
+      # Backups to a bucket continue after the loss, so no other alert fires.
+      - alert: RingwoodBackupHistoryLost
+        expr: max by (job) (ringwood_backup_history_lost) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The target of the backup schedule has lost its backups."
+          runbook: docs/operations/alerts.md#ringwoodbackuphistorylost
+
       # A failed scheduled backup is tried again after 15 minutes.
       - alert: RingwoodBackupFailed
         expr: max by (job) (ringwood_backup_job_failed) == 1

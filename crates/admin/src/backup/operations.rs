@@ -274,8 +274,10 @@ impl<'a> Backups<'a> {
         let (every, keep_for) = timing(body)?;
         let keep = keep(body.keep)?;
         let base = keep_for.map(|_| Base::Needed);
+        let mut continued = None;
         if base.is_some() {
             self.runtime.backend.node.enable_recovery_points()?;
+            continued = Box::pin(self.continued_base(&url)).await?;
         }
         let set = |ledger: &mut Ledger, plan: &Plan| {
             let now = plan.started_at;
@@ -294,7 +296,7 @@ impl<'a> Backups<'a> {
                 job.base = base;
                 start_in(ledger, job.with_key(plan.key.clone()))?;
             }
-            ledger.set_schedule(schedule);
+            ledger.set_schedule(schedule, continued.clone());
             Ok((!is_idle).then(|| plan.id.clone()))
         };
         let wanted = NewBackup {

@@ -22,10 +22,17 @@ pub struct History {
 }
 
 impl Ledger {
-    /// Replaces the schedule, which accepts any loss of the history in its target.
-    pub fn set_schedule(&mut self, schedule: Schedule) {
+    /// Replaces the schedule, which accepts any loss of the history in its target. `base` is the backup in
+    /// that target on which the points of the new schedule continue, if there is one.
+    pub fn set_schedule(&mut self, schedule: Schedule, base: Option<BackupId>) {
         self.schedule = Some(schedule);
-        self.history = Some(History::default());
+        self.history = Some(History {
+            latest: base,
+            lost_at: None,
+        });
+        if let Some(job) = self.running().cloned() {
+            self.shorten_history(&job);
+        }
     }
 
     /// Returns the history of the target `url`, if the schedule uses that target.

@@ -48,6 +48,19 @@ impl Backups<'_> {
         Ok(())
     }
 
+    /// Returns the base of the latest chain, if it is in the target `url`. A new schedule of points continues
+    /// that chain until it has its own base, which it does not start while another job is running.
+    pub(super) async fn continued_base(self, url: &TargetUrl) -> Result<Option<BackupId>> {
+        let ledger = self.runtime.ledger.read().await?.ledger;
+        let Some(chain) = ledger.chain_in(&url.to_string()) else {
+            return Ok(None);
+        };
+        let base = chain.newest.backup();
+        let read = async { promptly(catalog::read_plan(&self.open(url)?, &base)).await };
+        let is_present = read.await.is_ok();
+        Ok(is_present.then_some(base))
+    }
+
     /// Returns whether a read and a listing agree that the backup `latest` is gone without a successor.
     async fn lacks(self, target: &Target, latest: &BackupId, was_lost: bool) -> Result<bool> {
         match catalog::read_plan(target, latest).await {

@@ -81,6 +81,26 @@ fn scheduled_backups_stop_on_a_bare_mount_point() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn schedule_that_is_set_during_another_job_notices_the_loss_of_its_points() {
+    let site = Site::new();
+    let node = small_node(&site);
+    mount(&site, "volume");
+    put_keys(&node, "default", 0..400, 10_000);
+    site.run(&node, "backup schedule URL --every 200ms --keep-for 1h");
+    // This job takes about a minute, so the new schedule starts no base.
+    let other = site.path("other");
+    let slow = format!("file://{} --rate 64KiB", other.display());
+    site.run(&node, &format!("backup create {slow} --detach"));
+    site.run(
+        &node,
+        "backup schedule URL --every 200ms --keep-for 2h --detach",
+    );
+    mount(&site, "bare");
+    wait_until("the loss is reported", || reports_lost_history(&node));
+}
+
+#[test]
 fn pruning_the_latest_backup_by_its_id_is_no_loss() {
     let site = Site::new();
     let node = small_node(&site);

@@ -48,7 +48,8 @@ export function open({ session, signal }) {
  * @param {BackupStatus} status
  * @param {(() => void) | undefined} onChange Missing if the user may change nothing.
  */
-function scheduleCard({ schedule, last_backup: last, overdue, points }, onChange) {
+function scheduleCard(status, onChange) {
+  const { schedule, last_backup: last, overdue, points, lost_history: lost } = status;
   const actions = onChange && [
     button(
       schedule ? "Change the schedule" : "Set a schedule",
@@ -65,6 +66,7 @@ function scheduleCard({ schedule, last_backup: last, overdue, points }, onChange
     { title: ["Status ", overdue && badge("Overdue", "warning")], actions },
     facts([
       ["Latest backup", last ? `${duration(last.age_seconds)} ago` : "None"],
+      ["Lost history", lost && `Backup ${lost.backup} is gone. Saving the schedule accepts this.`],
       ["Newest recovery point", points && newestPoint(points)],
       ["Schedule", schedule ? `Every ${duration(forms.periodOf(schedule))}` : "None"],
       ["Next backup", schedule && !points && date(schedule.next_at)],
@@ -127,10 +129,12 @@ function jobResult({
   problem,
   error,
   scan_reason: reason,
+  expired_keys: expired,
 }) {
   if (error) return sentence(error);
   const scan = reason ? `; had to scan: ${reason}` : "";
-  if (state !== "running") return `${count(keys)} keys, ${bytes(size)}${scan}`;
+  const omitted = expired ? `; left out ${count(expired)} expired keys` : "";
+  if (state !== "running") return `${count(keys)} keys, ${bytes(size)}${scan}${omitted}`;
   return [
     meter(done / partitions, `${words(phase)}: ${count(done)} of ${count(partitions)} partitions`),
     problem && `Retrying: ${problem}`,
