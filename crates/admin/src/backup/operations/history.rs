@@ -71,8 +71,10 @@ impl Backups<'_> {
         // A ledger from a checkpoint or a recovery may name a backup that the cluster has since replaced.
         // After a loss, however, a later backup is only the start of a new history.
         let own = ClusterTag::of(self.runtime.backend.node.identity().ring);
+        // The ids of one second differ only in a random suffix, which says nothing about their order.
+        let second = |id: &BackupId| id.to_string().split('-').next().map(str::to_owned);
         let replaces = |entry: &Entry| {
-            entry.id > *latest
+            second(&entry.id) >= second(latest)
                 && matches!(&entry.state, State::Complete(plan, _) if plan.cluster == own)
         };
         let has_history = match was_lost {
