@@ -35,9 +35,6 @@ pub(crate) struct Promises {
     pub(crate) losses: Losses,
     /// Whether hints may expire, overflow or be damaged, so that a hint is no second copy of a write.
     pub(crate) may_drop_hints: bool,
-    /// Whether the operator has replaced a permanently failed node that was only cut off. That command
-    /// accepts the loss of the writes that only this node holds.
-    pub(crate) has_discarded_node: bool,
     /// When the cluster had recovered from the faults and a repair was requested.
     pub(crate) repair_began: Option<Moment>,
     /// When recovery and repair are complete. Every later request must succeed.
@@ -117,7 +114,7 @@ impl Promises {
     /// be lost with all its holders. `holders` are the machines that were asked to store it.
     pub(crate) fn must_deliver(&self, write: &Op, holders: &[usize]) -> bool {
         let is_holder_lost =
-            self.has_discarded_node || self.losses.may_include_intent(write, holders);
+            self.losses.discarded.is_some() || self.losses.may_include_intent(write, holders);
         write.copies() > self.hint_holders_lost(write).max(is_holder_lost.into())
     }
 
@@ -158,7 +155,7 @@ impl Promises {
     /// is a second copy.
     fn may_be_lost(&self, write: &Op) -> bool {
         let has_hint = write.copies() >= QUORUM && !self.may_drop_hints;
-        (self.has_discarded_node && !self.is_well(write))
+        (self.losses.may_have_discarded(write) && !self.is_well(write))
             || self.losses.of_sole_copy(write) > usize::from(has_hint)
     }
 

@@ -47,10 +47,11 @@ pub struct Outcome {
 /// complete. `$adapter` is a function that creates an [`Adapter`].
 #[macro_export]
 macro_rules! transcript_tests {
-    ($adapter:expr; $($folder:ident),+ $(,)?) => {
+    ($adapter:expr; $($(#[$attribute:meta])* $folder:ident),+ $(,)?) => {
         const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/transcripts");
 
         $(#[test]
+        $(#[$attribute])*
         fn $folder() {
             let folder = std::path::Path::new(TRANSCRIPTS).join(stringify!($folder));
             $crate::transcript::check_folder(&folder, $adapter);

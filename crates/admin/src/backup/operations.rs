@@ -46,7 +46,7 @@ struct NewBackup {
     base: Option<Base>,
     /// The operator's choice, as in [`Schedule::allows_plain`].
     allows_plain: Option<bool>,
-    /// Whether an operator is setting the schedule, and so accepts a loss of the target's history.
+    /// Whether an operator is setting the schedule, and so accepts a known loss of the target's history.
     accepts_loss: bool,
 }
 
@@ -424,7 +424,10 @@ impl<'a> Backups<'a> {
             _ => {}
         }
         let ledger = self.runtime.ledger.read().await?.ledger;
-        if !wanted.accepts_loss {
+        // An operator cannot have accepted a loss that nothing has reported yet.
+        let history = ledger.history_in(&url.to_string()).unwrap_or_default();
+        let accepts_loss = wanted.accepts_loss && history.lost_at.is_some();
+        if !accepts_loss {
             Box::pin(self.check_history(&ledger, url, self.open(url).as_ref())).await?;
         }
         let target = Target::create(url, &[node.data_dir()])?.with_keys(keys);
@@ -448,7 +451,7 @@ impl<'a> Backups<'a> {
         let plan = promptly(catalog::begin_with(&target, id, ring, now, how)).await?;
         let started = async {
             // The directory may have been unmounted since the first check.
-            if !wanted.accepts_loss && url.directory().is_some() {
+            if !accepts_loss && url.directory().is_some() {
                 Box::pin(self.check_history(&ledger, url, Ok(&target))).await?;
             }
             Members(self.runtime).probe(url, Some(&plan.id)).await?;

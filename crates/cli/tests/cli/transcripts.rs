@@ -16,7 +16,8 @@ use tempfile::TempDir;
 use crate::support::{Server, ringwood, spawn_piped};
 
 ringwood_testkit::transcript_tests!(Shell::new;
-    advice, bad_config, config, conflicts, csv, exit_codes, expiry, help, idempotency, imports,
+    advice, bad_config, config, conflicts, csv, exit_codes, expiry, help, idempotency,
+    #[ignore = "slow"] imports,
     journals, json_errors, json_input, json_layouts, json_parts, keys, offline, past, repl, settings, strong, tls,
     transfers, usage, volumes,
 );

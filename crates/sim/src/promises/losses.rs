@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringwood_types::{Dot, DotSet, PartitionId};
+use ringwood_types::{Dot, DotSet, Incarnation, PartitionId};
 
 use crate::history::{Kind, Op, Told};
 use crate::queue::Moment;
@@ -16,6 +16,9 @@ pub(crate) struct Losses {
     /// The partition of each key of the clients.
     pub(crate) partitions: BTreeMap<u64, PartitionId>,
     pub(crate) disks: Vec<DiskLoss>,
+    /// The incarnations of the permanently failed nodes that the operator has replaced although they were
+    /// only cut off, if there is such a node. That command gives up the writes that only the node holds.
+    pub(crate) discarded: Option<BTreeSet<Incarnation>>,
 }
 
 /// The loss of a disk, or of any part of its data.
@@ -42,11 +45,7 @@ impl Losses {
     /// The response to an increment or to an ownerless write does not name its dot. Any sole copy in its
     /// partition then counts.
     pub(crate) fn of_sole_copy(&self, write: &Op) -> usize {
-        let dot = match write.told {
-            Told::Applied(_) if write.terms.ownerless || write.kind == Kind::Count => None,
-            Told::Applied(version) => Some(version.dot),
-            _ => None,
-        };
+        let dot = dot_of(write);
         let partition = self.partitions.get(&write.key);
         let held_it = |loss: &&DiskLoss| {
             let copies = partition.and_then(|partition| loss.sole_copies.get(partition));
@@ -60,6 +59,15 @@ impl Losses {
                 .map(|loss| loss.disk),
         )
         .len()
+    }
+
+    /// Returns whether a discarded node may have held the last copy of a write. The replica that has minted
+    /// the write stores it, so that replica must have been discarded, or a disk must have been lost.
+    pub(crate) fn may_have_discarded(&self, write: &Op) -> bool {
+        self.discarded.as_ref().is_some_and(|discarded| {
+            dot_of(write).is_none_or(|dot| discarded.contains(&dot.incarnation))
+                || !self.since(write).is_empty()
+        })
     }
 
     /// Returns whether one of the machines `holders` may have lost the intent of `write` with its disk.
@@ -79,5 +87,14 @@ impl SoleCopies {
             Self::Only(dots) => dots.covers(dot),
             Self::AllBut(dots) => !dots.covers(dot),
         }
+    }
+}
+
+/// Returns the dot that the response to a write names.
+fn dot_of(write: &Op) -> Option<Dot> {
+    match write.told {
+        Told::Applied(_) if write.terms.ownerless || write.kind == Kind::Count => None,
+        Told::Applied(version) => Some(version.dot),
+        _ => None,
     }
 }

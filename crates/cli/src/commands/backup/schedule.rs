@@ -21,8 +21,8 @@ const FIRST_POINT_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// With --keep-for, each period adds a recovery point for `ringwood restore --to`. The cluster stores
 /// one schedule, and a new one replaces it. The command asks for confirmation if the new schedule ends the
-/// points, or keeps less in the same target. Setting the schedule also accepts that its target has lost
-/// earlier backups. The first backup starts at once, and the command follows it.
+/// points or keeps less in the same target, and before it accepts that the target has lost its earlier
+/// backups. The first backup starts at once, and the command follows it.
 /// Without arguments, the command prints the current schedule.
 #[derive(Args, Debug)]
 #[command(
@@ -50,7 +50,7 @@ pub(crate) struct Schedule {
     throttle: Throttle,
     #[command(flatten)]
     detach: Detach,
-    /// Skip the confirmation prompt when the new schedule ends the recovery points, or keeps less.
+    /// Skip the confirmation prompt when the new schedule ends the recovery points, keeps less or accepts a loss.
     #[arg(short, long)]
     yes: bool,
     /// Remove the schedule. Existing backups stay, and a running one continues.
@@ -86,7 +86,7 @@ impl Schedule {
         };
         let before = job::status(client)?;
         if let Some(current) = before.schedule.as_ref().filter(|_| !self.yes) {
-            confirm_replacement(current, &body)?;
+            confirm_replacement(current, &body, before.lost_history.is_some())?;
         }
         let status = job::send(client.admin().schedule(&body))?;
         report_replaced(&before, format);
@@ -112,11 +112,12 @@ impl Schedule {
     }
 }
 
-/// Asks the operator whether `new` may replace the `current` schedule, if it ends the recovery points or
-/// deletes anything that the current one keeps.
-fn confirm_replacement(current: &ScheduleReply, new: &ScheduleBody) -> Result<()> {
+/// Asks the operator whether `new` may replace the `current` schedule, if it ends the recovery points,
+/// deletes anything that the current one keeps, or continues in a target whose history `is_lost`.
+fn confirm_replacement(current: &ScheduleReply, new: &ScheduleBody, is_lost: bool) -> Result<()> {
     let is_same_target = current.url.trim_end_matches('/') == new.url.trim_end_matches('/');
     let loss = match (current.keep_for, new.keep_for, new.keep) {
+        _ if is_same_target && is_lost => "accept that the target has lost its backups".to_owned(),
         (Some(_), None, _) => "end its recovery points".to_owned(),
         (Some(before), Some(age), _) if is_same_target && age < before => format!(
             "delete its recovery points that are older than {}",

@@ -59,8 +59,13 @@ fn lost_history_lasts_until_it_returns_or_is_accepted(schedule: &str) {
     wait_until("the finding ends", || !reports_lost_history(&node));
 
     mount(&site, "bare");
+    // A script that sets the schedule at each boot must not accept the loss, even before it is reported.
+    for _ in 0..2 {
+        let refused = node.run(&site.words(schedule));
+        assert_ne!(refused.code, 0, "{refused:?}");
+    }
     wait_until("the loss is reported", || reports_lost_history(&node));
-    let accepted = site.run(&node, schedule);
+    let accepted = site.run(&node, &format!("{schedule} --yes"));
     accepted.assert_stderr("accepted that");
     assert!(!reports_lost_history(&node));
     wait_until("the schedule continues", || !site.backups(&node).is_empty());

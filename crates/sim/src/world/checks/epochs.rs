@@ -8,7 +8,7 @@ use ringwood_control::topology::{
     AutoRebalance, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
 };
 use ringwood_node::{Node, PeerRequest, WriteGroup};
-use ringwood_types::{Epoch, NodeId, PartitionId, Routing};
+use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Routing};
 
 use crate::layout;
 use crate::layout::Checked;
@@ -37,8 +37,9 @@ pub(crate) struct Changes {
     pub(crate) given_up: u64,
     pub(crate) returned: u64,
     pub(crate) has_move: bool,
-    /// Whether an operator has removed a permanently failed node whose disk is intact.
-    pub(crate) has_discarded_node: bool,
+    /// All incarnations of the permanently failed nodes that an operator has removed with an intact disk,
+    /// if there is such a node.
+    pub(crate) discarded: Option<BTreeSet<Incarnation>>,
 }
 
 impl Epochs {
@@ -94,9 +95,16 @@ impl Epochs {
             let is_back =
                 was.state == NodeState::PermanentlyFailed && is == Some(NodeState::Joined);
             self.changes.returned += u64::from(is_back);
-            self.changes.has_discarded_node |= was.state == NodeState::PermanentlyFailed
+            if was.state == NodeState::PermanentlyFailed
                 && matches!(is, Some(NodeState::Removing | NodeState::Removed))
-                && !self.by_operator.contains(&was.id);
+                && !self.by_operator.contains(&was.id)
+            {
+                let partitions = self.partitions.values().chain(before.partitions());
+                let replicas = partitions.flat_map(Partition::members);
+                let own = replicas.filter(|one| one.node == was.id);
+                let discarded = self.changes.discarded.get_or_insert_default();
+                discarded.extend(own.map(|one| one.incarnation));
+            }
         }
         Ok(())
     }

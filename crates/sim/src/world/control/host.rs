@@ -111,7 +111,10 @@ impl Host for SimHost<'_> {
         if changes.has_move {
             sim.note_upset();
         }
-        sim.promises.has_discarded_node |= changes.has_discarded_node;
+        if let Some(incarnations) = changes.discarded {
+            let discarded = sim.promises.losses.discarded.get_or_insert_default();
+            discarded.extend(incarnations);
+        }
         let life = sim.nodes[member].life;
         let up = sim.nodes[member].up.as_ref().expect("it is up");
         up.views.submit(view, namespaces);

@@ -9,7 +9,7 @@ use ringwood_testkit::http;
 use serde_json::{Value, json};
 
 use super::super::{Site, get};
-use crate::cluster::{free_address, start_nodes, wait_until};
+use crate::cluster::{free_address, has_three_voters, start_nodes, wait_until};
 use crate::support::{Server, ringwood, run};
 
 const NAMES: [&str; 2] = ["a", "b"];
@@ -294,6 +294,8 @@ fn undrop_renews_the_shards_while_a_voter_is_down() {
     ] {
         site.run(&first, &format!("namespace {command}"));
         clients.check(&first, "a");
+        // A shard of a new cluster can start with two voters, and would then not survive the kill.
+        wait_until("three nodes vote", || has_three_voters(&first));
     }
     third.kill();
     wait_until("the undrop succeeds", || {
