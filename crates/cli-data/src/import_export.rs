@@ -32,6 +32,7 @@ mod ndjson;
 mod ndjson_import;
 mod output;
 mod pages;
+mod policy;
 mod put_item;
 mod rdb_export;
 mod rdb_import;

@@ -67,7 +67,8 @@ def export_import(stage: Stage) -> None:
     def copy(app: Application) -> None:
         for name, policy in app.namespaces().items():
             mode = "--mode strong" if isinstance(app, RedisApplication) else ""
-            cli(f"-n {name} export ndjson {name}.ndjson")
+            # An earlier event may have set a quota.
+            cli(f"-n {name} export ndjson {name}.ndjson --allow-loss policy")
             cli(f"namespace create {name}-copy {mode} {policy}")
             cli(f"-n {name}-copy import ndjson {name}.ndjson")
             cli(f"-n {name}-copy export ndjson {name}-copy.ndjson")

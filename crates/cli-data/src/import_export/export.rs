@@ -22,6 +22,7 @@ use super::leases;
 use super::loss::{Loss, LossArgs};
 use super::output::Output;
 use super::pages::{Pages, SnapshotArgs};
+use super::policy;
 use super::summary::Summary;
 
 /// The size of the first page. The server returns fewer items if the values are large.
@@ -164,6 +165,10 @@ impl ScanArgs {
             ..Range::default()
         };
         let namespace = retry.run(|| client.admin().namespace(client.namespace()).wait())?;
+        // The journal of a resumed export already has this loss.
+        if self.prefix.is_empty() && progress.items == 0 {
+            policy::drop_limits(client.namespace(), &namespace.policy, &mut summary);
+        }
         let conflicts = &namespace.policy.conflicts;
         Ok(Scan {
             conflicts: (Kind::of(conflicts).is_counters_or_sets()).then(|| conflicts.clone()),

@@ -28,7 +28,7 @@ use super::loss::{Loss, LossArgs};
 use super::output::Output;
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
-use super::{leases, values};
+use super::{leases, policy, values};
 
 /// The number of collections that are read at once. Each needs at least one request.
 const READERS: usize = 8;
@@ -169,6 +169,7 @@ impl ExportRdb {
         for (database, name) in databases {
             let client = retry.run(|| client.in_namespace(name)?.reading_quorums())?;
             let namespace = retry.run(|| client.admin().namespace(name).wait())?;
+            policy::drop_limits(name, &namespace.policy, &mut dump.summary);
             let range = Range {
                 snapshot: self.snapshot.applies(&client, retry, false)?,
                 at: self.snapshot.time(&client, retry, &mut time)?,

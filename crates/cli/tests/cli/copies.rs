@@ -8,7 +8,7 @@ mod ways;
 
 use std::path::Path;
 
-use self::Cell::{Equal, KeysOnly, Lost, Skipped};
+use self::Cell::{Equal, Lost, Skipped};
 use self::kinds::{Contents, Kind, Node};
 use self::ways::Way;
 use crate::support::Ran;
@@ -22,14 +22,13 @@ enum Cell {
     Lost(&'static str),
     /// A command exits with 6, and lists the keys as skipped. No option accepts that.
     Skipped,
-    /// The keys are equal, and the destination keeps its own policy. A file holds no namespace.
-    KeysOnly,
 }
 
 const SIBLINGS: Cell = Lost("siblings");
 const COLLECTIONS: Cell = Lost("collections");
 const TYPES: Cell = Lost("content-types");
 const LEASES: Cell = Lost("leases");
+const POLICY: Cell = Lost("policy");
 
 /// The columns are those of [`Way::ALL`].
 #[rustfmt::skip]
@@ -47,7 +46,7 @@ const TABLE: [(Kind, [Cell; 9]); 13] = [
     (kinds::FIELD_TTLS,  [Equal, Equal, Equal, Equal, Equal,    COLLECTIONS,          COLLECTIONS,  Equal,    Equal]),
     (kinds::LEASES,      [Equal, Equal, Equal, Equal, LEASES,   LEASES,               LEASES,       LEASES,   LEASES]),
     (kinds::FUNCTIONS,   [Equal, Equal, Equal, Equal, Equal,    COLLECTIONS,          COLLECTIONS,  Equal,    Equal]),
-    (kinds::POLICIES,    [Equal, Equal, Equal, Equal, KeysOnly, KeysOnly,             KeysOnly,     KeysOnly, Lost("policy")]),
+    (kinds::POLICIES,    [Equal, Equal, Equal, Equal, POLICY,   POLICY,               POLICY,       POLICY,   POLICY]),
 ];
 
 #[test]
@@ -77,7 +76,6 @@ fn manual_has_the_table() {
             Equal => "yes".to_owned(),
             Lost(loss) => format!("`{loss}`"),
             Skipped => "skipped".to_owned(),
-            KeysOnly => "keys only".to_owned(),
         });
         let row = format!("| {} | {} |", kind.title, texts.join(" | "));
         assert!(manual.contains(&row), "the manual lacks the row {row}");
@@ -117,9 +115,6 @@ fn judge(expected: Cell, way: Way, result: &Result<[Contents; 2], Ran>) -> Resul
     let is_expected = match (expected, result) {
         (Equal, Ok([original, copy])) => {
             original.data == copy.data && (original.policy == copy.policy || !way.copies_node())
-        }
-        (KeysOnly, Ok([original, copy])) => {
-            original.data == copy.data && original.policy != copy.policy
         }
         (Lost(loss), Err(ran)) => names(ran, &format!("--allow-loss {loss}")),
         (Skipped, Err(ran)) => names(ran, "skipped k"),

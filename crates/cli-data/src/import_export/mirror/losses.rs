@@ -1,12 +1,12 @@
 //! Names what a mirror has not copied: the keys with a lease, and the limits in the source's policy.
 
 use anyhow::Result;
-use ringwood_api::json::Policy;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, printable};
 
 use super::Job;
 use crate::import_export::loss::Loss;
+use crate::import_export::policy::limits;
 
 impl Job<'_> {
     /// Returns the losses after a complete comparison, each with its description.
@@ -44,19 +44,4 @@ impl Job<'_> {
             }
         }
     }
-}
-
-/// Returns the options of the limits that `policy` has. These apply in every mode and are off by default,
-/// so a destination without one has probably been created without it by mistake.
-fn limits(policy: &Policy) -> Vec<&'static str> {
-    let all = [
-        ("--default-ttl", policy.default_ttl),
-        ("--value-len-max", policy.value_len_max),
-        ("--bytes-max", policy.bytes_max),
-        ("--requests-per-second", policy.requests_per_second),
-    ];
-    Vec::from_iter(
-        all.into_iter()
-            .filter_map(|(option, limit)| limit.map(|_| option)),
-    )
 }

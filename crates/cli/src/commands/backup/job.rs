@@ -151,7 +151,8 @@ pub(super) fn effects(job: &JobReply) -> impl Iterator<Item = String> {
         .map(|keys| format!("the restore leaves out {keys} whose expiry time has passed"));
     let uncounted =
         "the dry run has read only a part of the backup; the rest may have expired keys";
-    let expired = expired.or_else(|| job.estimated.then(|| uncounted.to_owned()));
+    let is_partial = job.estimated && job.state == "planned";
+    let expired = expired.or_else(|| is_partial.then(|| uncounted.to_owned()));
     changed
         .chain(kept)
         .map(|(verb, one)| format!("the restore {verb} {}", output::single_line(one)))

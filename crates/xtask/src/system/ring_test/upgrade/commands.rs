@@ -27,7 +27,7 @@ const COMMANDS: &[(&str, i32, &str)] = &[
     ("-n E ttl a -o json", 0, "expires_at"),
     ("-n E scan", 0, "a\tone"),
     ("-n E batch batch.json", 0, "found\ta\tone"),
-    ("-n E export ndjson keys.ndjson", 0, ""),
+    ("-n E export ndjson keys.ndjson --prefix a", 0, ""),
     ("-n E delete a", 0, ""),
     ("-n E get a", 3, ""),
     ("-n E import ndjson keys.ndjson", 0, ""),
