@@ -8,6 +8,7 @@
 
 mod expired;
 mod large;
+mod newest;
 mod tables;
 mod writer;
 
@@ -30,6 +31,7 @@ use crate::strong::leases::LeaseLoader;
 
 pub use expired::ExpiredKeys;
 use large::LargeWriter;
+pub use newest::check_is_newest;
 use tables::{Loaded, TableLoader};
 use writer::Writer;
 

@@ -6,17 +6,18 @@
 //! because they write the same value to the same key. With a journal, a transfer also resumes after
 //! its own process was interrupted.
 //!
-//! `tree_*`, `rdb_*`, `aof_import`, `redis_import`, `etcd_import`, `ndjson` and `csv` implement the formats.
-//! The last two only convert
-//! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
-//! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
-//! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
-//! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
-//! totals). `put_item` and `values` encode and decode values. `remote` serves the connections to other systems.
-//! `loss` names the data that a transfer cannot copy. An export writes to an `output`, and `leases` converts
-//! its leases to expiry times.
+//! The formats are in `tree_import`, `tree_export`, `ndjson`, `ndjson_import`, `csv`, `redis` and `etcd_import`.
+//! NDJSON and CSV only convert records, and leave the transfer to `import` and `export`.
+//!
+//! The formats share these modules:
+//! - `journal` has the state for resuming, and `summary` the progress and the totals.
+//! - `loss` names the data that a transfer cannot copy, and `policy` the settings.
+//! - `window` sends the records of an import, and `workers` is a thread pool.
+//! - `pages` scans with retries, `leases` converts leases to expiry times, and `output` writes a file.
+//! - `collections` transfers hashes, sets, lists and sorted sets, and `large` transfers large values.
+//! - `put_item`, `values` and `value_field` encode and decode values.
+//! - `remote` serves the connections to other systems.
 
-mod aof_import;
 mod collections;
 mod csv;
 mod etcd_import;
@@ -34,10 +35,7 @@ mod output;
 mod pages;
 mod policy;
 mod put_item;
-mod rdb_export;
-mod rdb_import;
-mod redis_connection;
-mod redis_import;
+mod redis;
 mod remote;
 mod summary;
 mod tree_export;
@@ -63,9 +61,9 @@ pub enum Import {
     Tree(tree_import::ImportTree),
     Ndjson(ndjson_import::ImportNdjson),
     Csv(csv::ImportCsv),
-    Rdb(rdb_import::ImportRdb),
-    Aof(aof_import::ImportAof),
-    Redis(redis_import::ImportRedis),
+    Rdb(redis::ImportRdb),
+    Aof(redis::ImportAof),
+    Redis(redis::ImportRedis),
     Etcd(etcd_import::ImportEtcd),
 }
 
@@ -76,7 +74,7 @@ pub enum Export {
     Tree(tree_export::ExportTree),
     Ndjson(ndjson::ExportNdjson),
     Csv(csv::ExportCsv),
-    Rdb(rdb_export::ExportRdb),
+    Rdb(redis::ExportRdb),
 }
 
 impl Import {

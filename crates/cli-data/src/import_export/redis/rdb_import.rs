@@ -30,12 +30,12 @@ use ringwood_redis::session::Database;
 use ringwood_service::data::record_to_json;
 use serde_json::json;
 
-use super::collections::Part;
-use super::import::{Put, Write, now_ms};
-use super::loss::{Loss, LossArgs};
 use super::redis_connection::{Connection, Endpoint};
-use super::summary::Summary;
-use super::window::{InFlight, Window};
+use crate::import_export::collections::Part;
+use crate::import_export::import::{Put, Write, now_ms};
+use crate::import_export::loss::{Loss, LossArgs};
+use crate::import_export::summary::Summary;
+use crate::import_export::window::{InFlight, Window};
 use crate::transfer::Observed;
 
 /// The [sizes](Item::size) of the items in one part, and in one window.

@@ -13,8 +13,8 @@ use ringwood_cli_core::outcome::{Outcome, unreadable};
 use ringwood_cli_core::ui::output::Format;
 use ringwood_redis::migration::{Error, Replay, parse_manifest};
 
-use super::import::now_ms;
 use super::rdb_import::{DatabaseArgs, Importer, decompressed};
+use crate::import_export::import::now_ms;
 use crate::transfer::Observed;
 
 /// Import the append-only files of a stopped Redis or Valkey.

@@ -9,7 +9,7 @@ use ringwood_redis::session::Database;
 
 use super::status::Status;
 use super::target::Target;
-use crate::import_export::redis_connection::Connection;
+use crate::import_export::redis::redis_connection::Connection;
 
 const EVENTS: &str = "notify-keyspace-events";
 

@@ -18,7 +18,7 @@ use ringwood_redis::resp::Reply;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use url::Url;
 
-use super::remote::{Broken, TlsFiles, describe};
+use crate::import_export::remote::{Broken, TlsFiles, describe};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest silence of a server. It equals the default `repl-timeout` of Redis.

@@ -20,7 +20,7 @@ use super::replica::{CLOCK_TOLERANCE_MS, Replica};
 use super::status::Status;
 use super::target::POSITION_KEY;
 use crate::import_export::import::now_ms;
-use crate::import_export::redis_connection::{Connection, OutOfMemory, words};
+use crate::import_export::redis::redis_connection::{Connection, OutOfMemory, words};
 
 /// One step compares up to this many keys, and aims at this many bytes.
 const STEP_KEYS_MAX: usize = 1000;

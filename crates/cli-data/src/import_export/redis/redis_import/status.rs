@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use ringwood_redis::migration::Response;
 
-use crate::import_export::redis_connection::Connection;
+use crate::import_export::redis::redis_connection::Connection;
 use crate::import_export::remote::Broken;
 
 /// A replica counts as cut off after this many seconds without data. By default, its primary sends a

@@ -20,7 +20,7 @@ use anyhow::{Result, ensure};
 use ringwood_cli_core::ui::output::{self, Format};
 
 use super::status::Status;
-use crate::import_export::redis_connection::{Connection, Endpoint};
+use crate::import_export::redis::redis_connection::{Connection, Endpoint};
 use crate::import_export::remote::Broken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

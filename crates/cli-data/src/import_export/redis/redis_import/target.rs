@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Job;
 use super::status::Status;
-use crate::import_export::redis_connection::{Connection, Endpoint, words};
+use crate::import_export::redis::redis_connection::{Connection, Endpoint, words};
 use crate::import_export::remote::Broken;
 
 pub(super) const POSITION_KEY: &str = "ringwood:import";

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ringwood_redis::migration::{Reader, SyncStart, copy_snapshot};
 
 use super::guard::{self, Guard};
-use crate::import_export::redis_connection::{Connection, SILENCE_MAX, explain, words};
+use crate::import_export::redis::redis_connection::{Connection, SILENCE_MAX, explain, words};
 
 /// The time between two acknowledgements, and the longest wait for new commands.
 const TICK: Duration = Duration::from_millis(100);

@@ -23,8 +23,8 @@ use super::link::Link;
 use super::settings::Settings;
 use super::status::{PRIMARY_SILENCE_MAX, Status, cut_off};
 use super::target::{Position, Target};
-use crate::import_export::rdb_import::decompressed;
-use crate::import_export::redis_connection::{Connection, Endpoint, words};
+use crate::import_export::redis::rdb_import::decompressed;
+use crate::import_export::redis::redis_connection::{Connection, Endpoint, words};
 use crate::import_export::remote::Broken;
 
 /// A batch ends after this many bytes of the stream, once no transaction is open.

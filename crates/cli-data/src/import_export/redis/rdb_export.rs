@@ -21,14 +21,14 @@ use ringwood_redis::rdb::{Dialect, Encoder, FileWriter, Item, Key};
 use ringwood_redis::session::Database;
 use ringwood_service::data::record_from_json;
 
-use super::collections::Parts;
-use super::export::{PAGE, drop_content_type, name_of, newest};
-use super::large::{self, Download};
-use super::loss::{Loss, LossArgs};
-use super::output::Output;
-use super::pages::{Pages, SnapshotArgs};
-use super::summary::Summary;
-use super::{leases, policy, values};
+use crate::import_export::collections::Parts;
+use crate::import_export::export::{PAGE, drop_content_type, name_of, newest};
+use crate::import_export::large::{self, Download};
+use crate::import_export::loss::{Loss, LossArgs};
+use crate::import_export::output::Output;
+use crate::import_export::pages::{Pages, SnapshotArgs};
+use crate::import_export::summary::Summary;
+use crate::import_export::{leases, policy, values};
 
 /// The number of collections that are read at once. Each needs at least one request.
 const READERS: usize = 8;

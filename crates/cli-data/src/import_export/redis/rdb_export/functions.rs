@@ -17,7 +17,7 @@ use crate::import_export::collections::Parts;
 use crate::import_export::export::PAGE;
 use crate::import_export::loss::Loss;
 use crate::import_export::pages::Pages;
-use crate::import_export::redis_connection::Endpoint;
+use crate::import_export::redis::redis_connection::Endpoint;
 use crate::import_export::summary::Summary;
 use crate::import_export::values::decode_text;
 

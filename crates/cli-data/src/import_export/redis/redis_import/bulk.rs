@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ringwood_redis::migration::Response;
 use ringwood_redis::rdb::{Encoder, Event, Item, Key};
 
-use crate::import_export::rdb_import::Importer;
-use crate::import_export::redis_connection::words;
+use crate::import_export::redis::rdb_import::Importer;
+use crate::import_export::redis::redis_connection::words;
 
 /// The [sizes](Item::size) of the items of a small key, and of a transaction.
 const KEY_SIZE_MAX: usize = 32 << 10;

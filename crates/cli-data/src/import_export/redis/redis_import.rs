@@ -50,7 +50,7 @@ use self::replica::Replica;
 use self::target::POSITION_KEY;
 use super::rdb_import::{DatabaseArgs, Importer};
 use super::redis_connection::Endpoint;
-use super::remote::{Broken, TlsFiles, UNVERIFIED};
+use crate::import_export::remote::{Broken, TlsFiles, UNVERIFIED};
 
 /// The time between two lines of progress, and between two attempts to connect.
 const INTERVAL: Duration = Duration::from_secs(1);
