@@ -19,7 +19,11 @@ fn mirror(node: &Server, directory: &Path, words: &str) -> Command {
 
 /// Returns the lines of an export, which have the keys, values, content types and expiry times.
 fn contents(node: &Server, namespace: &str) -> Vec<Value> {
-    let export = must(node, &format!("-n {namespace} export ndjson")).out;
+    let export = must(
+        node,
+        &format!("-n {namespace} export ndjson --allow-loss policy"),
+    )
+    .out;
     let parse = |line| serde_json::from_str(line).unwrap();
     export.lines().map(parse).collect()
 }

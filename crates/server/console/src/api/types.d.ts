@@ -50,6 +50,7 @@ export type BackupRow = {
 export type BackupStatus = {
   jobs: JobReply[];
   last_backup?: LastBackup | null;
+  lost_history?: LostHistory | null;
   missed_changes?: MissedChanges | null;
   overdue: boolean;
   points?: PointStatus | null;
@@ -338,6 +339,7 @@ export type JobReply = {
   bytes_per_second: number;
   error?: string | null;
   estimated?: boolean;
+  expired_keys?: number;
   finished_at?: number | null;
   key_id?: string | null;
   keys: number;
@@ -385,6 +387,7 @@ export type LoadRow = {
   node: string;
 };
 export type LockReply = { token: string };
+export type LostHistory = { at: number; backup: string; url: string };
 export type MaintenanceReply = { node: string; until?: number | null };
 export type MissedChanges = { at: number; keys: number };
 export type MissingItem = { key?: string | null; key64?: string | null; status: "missing" };
@@ -505,6 +508,7 @@ export type PointStatus = {
   age_seconds?: number | null;
   newest_at?: number | null;
   problem?: string | null;
+  restores_to?: number | null;
   scan_reason?: string | null;
   upkeep_problem?: string | null;
   written: number;
