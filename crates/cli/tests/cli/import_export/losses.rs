@@ -227,7 +227,8 @@ fn ndjson_has_text_as_text_and_states_that_a_value_never_expires() {
     must(&node, "namespace create s --mode strong");
     succeed(&node, "-n s import ndjson", &json!(items).to_string());
     let export = |namespace: &str| -> Vec<Value> {
-        let lines = succeed(&node, &format!("-n {namespace} export ndjson"), "");
+        let command = format!("-n {namespace} export ndjson --allow-loss policy");
+        let lines = succeed(&node, &command, "");
         Vec::from_iter(lines.lines().map(|line| line.parse().unwrap()))
     };
     assert_eq!(export("s"), items);

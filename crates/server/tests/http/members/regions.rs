@@ -134,14 +134,15 @@ async fn region_is_not_removed_while_a_running_node_holds_an_intent() {
     let mut eu = Client::connect(n1.address).await;
     eu.create_namespace(&json!({"name": "carts"})).await;
     let n5 = start_in("us", "n5", Some(&n1)).await;
-    n5.until(is_settled).await;
+    n5.until(|now| is_settled(now) && now["nodes"]["healthy"] == 5)
+        .await;
 
     drop((n3, n4));
     n1.until(|now| now["nodes"]["healthy"] == 3).await;
     let mut us = Client::connect(n5.address).await;
     let path = "/v1/namespaces/carts/raw/ada?sloppy=true&w=1";
-    let held = us.put(path, b"milk").await;
-    assert!(held.status < 300, "{}", held.json());
+    // A node that has just joined refuses intents at first.
+    until_success(async || us.put(path, b"milk").await).await;
     let refused = n1.change("regions/us/remove", json!({})).await;
     assert_eq!(refused.status, 409, "{}", refused.json());
     assert!(refused.json().to_string().contains("n5 may hold"));
@@ -149,5 +150,18 @@ async fn region_is_not_removed_while_a_running_node_holds_an_intent() {
     // A purge deletes the intents of its namespace.
     let mut eu = Client::connect(n1.address).await;
     assert!(eu.delete("/v1/namespaces/carts?purge=true").await.status < 300);
-    n1.must("regions/us/remove", json!({})).await;
+    until_success(async || n1.change("regions/us/remove", json!({})).await).await;
+}
+
+/// Repeats a request until it succeeds.
+async fn until_success(mut request: impl AsyncFnMut() -> Answer) {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let answer = request().await;
+        if answer.status < 300 {
+            return;
+        }
+        assert!(Instant::now() < until, "{}", answer.json());
+        sleep(Duration::from_millis(100)).await;
+    }
 }
