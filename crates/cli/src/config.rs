@@ -6,7 +6,8 @@
 //!
 //! | Modules | Purpose |
 //! |---|---|
-//! | `schema`, `ranges`, `keys` | The keys: defaults, valid ranges, spellings and types |
+//! | `schema` | The table of keys |
+//! | `keys`, `ranges` | The spellings of keys, and the correction of values |
 //! | `sources`, `file`, `environment`, `cgroup` | The layers |
 //! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file` | Particular values |
 //! | `tls`, `tls_flags`, `pem_file`, `secret_file` | Certificates and keys, and their reloading |
@@ -64,14 +65,15 @@ pub(crate) use cluster::{check_region, peer_secret};
 use encryption::ServerKeys;
 pub(crate) use error::ConfigError;
 use keys::flatten;
-use ranges::numbers;
-use schema::RawStorage;
 pub(crate) use schema::{DefaultMode, LogFormat};
+use schema::{Raw, RawStorage, Row};
 use sources::DEFAULT;
 pub(crate) use sources::machine::raise_file_limit;
 pub(crate) use sources::{Loaded, Sources};
 pub(crate) use tls::TlsFiles;
 
+/// The keys of the section `cluster` that also apply to a standalone node.
+const STANDALONE_KEYS: [&str; 3] = ["cluster.hold_upgrade", "cluster.partitions", "cluster.role"];
 /// The default of `limits.connections` for `dev`.
 const DEV_CONNECTIONS: usize = 1200;
 /// The size up to which the engine derives its memtables from the memory budget, in bytes.
@@ -186,15 +188,12 @@ impl Loaded {
         let (data_dir, warning) = expanded.map_err(|why| self.invalid("data_dir", why))?;
         self.raw.data_dir = data_dir;
         self.warn("data_dir", warning);
-        let files = [
-            &mut self.raw.encryption_key_file.0,
-            &mut self.raw.backup_key_file.0,
-            &mut self.raw.http.token_file.0,
-            &mut self.raw.cluster.peer_secret_file.0,
-            &mut self.raw.tls.key.0,
-            &mut self.raw.cluster.peer_tls_key.0,
-        ];
-        for file in files.into_iter().flatten() {
+        for file in self
+            .raw
+            .rows()
+            .into_iter()
+            .filter_map(Row::into_secret_file)
+        {
             *file = paths::expand(Path::new(file)).display().to_string();
         }
         Ok(())
@@ -205,7 +204,7 @@ impl Loaded {
         for (key, change) in ranges::clamp(&mut self.raw) {
             self.warn(key, [change]);
         }
-        // An operator who has limited the size of values keeps that limit after an upgrade.
+        // A limit on the size of values must not be bypassed by large values.
         if self.origin("limits.object_len") == DEFAULT && self.origin("limits.value_len") != DEFAULT
         {
             self.raw.limits.object_len = self.raw.limits.value_len;
@@ -322,11 +321,10 @@ impl Loaded {
             return Err(invalid("cluster.peer_listen", error.to_string()));
         }
         self.check_distinct_ports(&config)?;
-        if let Some(number) = numbers(&mut self.raw.clone())
-            .iter()
-            .find(|one| !one.is_valid())
-        {
-            return Err(invalid(number.key, format!("must be {number}")));
+        for row in self.raw.clone().rows() {
+            if let Some(valid) = row.valid_values().filter(|_| !row.is_valid()) {
+                return Err(invalid(row.key, format!("must be {valid}")));
+            }
         }
         EnvFilter::try_new(&config.log_filter).map_err(|error| {
             invalid(
@@ -339,44 +337,30 @@ impl Loaded {
 
     /// Returns a warning for each key that is set, but depends on another key that is not.
     fn ineffective_settings(&self, config: &Config) -> Vec<String> {
-        let missing_key = |key: &str| match key {
-            "cluster.hold_upgrade" | "cluster.partitions" | "cluster.role" => None,
-            _ if key.starts_with("cluster.") && config.member.is_none() => {
-                Some("cluster.peer_listen")
-            }
-            "cluster.peer_tls_mode" | "cluster.peer_tls_name"
-                if self.raw.cluster.peer_tls_cert.0.is_none() =>
-            {
-                Some("cluster.peer_tls_cert")
-            }
-            "resp.sentinel_advertise" if self.raw.resp.sentinel_listen.0.is_none() => {
-                Some("resp.sentinel_listen")
-            }
-            "resp.cluster_advertise" if self.raw.resp.cluster_listen.0.is_none() => {
-                Some("resp.cluster_listen")
-            }
-            "storage.value_garbage_percent" if config.node.data.value_log.is_none() => {
-                Some("storage.separate_values_from")
-            }
-            "tls.mode" if config.server.tls.is_none() => Some("tls.cert"),
-            "audit.keep_files" | "audit.rotate_size" if config.audit.is_none() => Some("audit.log"),
-            "tracing.sample_one_in"
-                if config.server.tracing.otlp_endpoint.is_none()
-                    && self.raw.tracing.otlp_endpoint.0.is_none() =>
-            {
-                Some("tracing.otlp_endpoint")
-            }
-            _ => None,
+        let settings = self.settings(false);
+        let has_value = |key: &str| {
+            let is_off = |value: &str| matches!(value, "" | "none");
+            (settings.iter()).any(|one| one.key == key && !is_off(&one.value))
         };
-        let warning = |Setting { key, value, .. }| {
-            let is_set = self.origin(&key) != DEFAULT && !matches!(value.as_str(), "" | "none");
-            let missing = missing_key(&key).filter(|_| is_set)?;
-            Some(
-                self.invalid(&key, format!("has no effect without {missing}"))
-                    .to_string(),
-            )
+        let is_active = |key: &str| match key {
+            "storage.separate_values_from" => config.node.data.value_log.is_some(),
+            // The `OTEL_*` variables can supply the endpoint too.
+            "tracing.otlp_endpoint" if config.server.tracing.otlp_endpoint.is_some() => true,
+            _ => has_value(key),
         };
-        self.settings(false)
+        let needs_cluster =
+            |key: &str| key.starts_with("cluster.") && !STANDALONE_KEYS.contains(&key);
+        let warning = |row: Row<'_>| {
+            let is_set = self.origin(row.key) != DEFAULT && has_value(row.key);
+            let cluster = needs_cluster(row.key).then_some("cluster.peer_listen");
+            let mut needed = cluster.into_iter().chain(row.needs);
+            let missing = needed.find(|key| is_set && !is_active(key))?;
+            let why = format!("has no effect without {missing}");
+            Some(self.invalid(row.key, why).to_string())
+        };
+        self.raw
+            .clone()
+            .rows()
             .into_iter()
             .filter_map(warning)
             .collect()
@@ -517,16 +501,9 @@ impl Loaded {
     }
 
     fn world_readable_secrets(&self) -> Vec<String> {
-        let files = [
-            &self.raw.encryption_key_file,
-            &self.raw.backup_key_file,
-            &self.raw.http.token_file,
-            &self.raw.cluster.peer_secret_file,
-            &self.raw.tls.key,
-            &self.raw.cluster.peer_tls_key,
-        ];
-        let files = files.into_iter().filter_map(|file| file.0.as_ref());
-        let files = BTreeSet::from_iter(files.map(Path::new));
+        let mut raw = self.raw.clone();
+        let files = raw.rows().into_iter().filter_map(Row::into_secret_file);
+        let files = BTreeSet::from_iter(files.map(|file| Path::new(file.as_str())));
         let warnings = files.into_iter().map(secret_file::permission_warning);
         warnings.flatten().collect()
     }
@@ -551,24 +528,10 @@ fn memtable_len(storage: &RawStorage) -> Option<usize> {
 
 /// Maps an option name of the node or the engine to its configuration key.
 fn key_of(option: &str) -> &str {
-    match option {
-        "value_len_max" => "limits.value_len",
-        "batch_items_max" => "limits.batch_items",
-        "page_entries_max" => "limits.page_items",
-        "namespaces_max" => "limits.namespaces",
-        "block_len" => "storage.block_len",
-        "compression" => "storage.compression",
-        "filter_bits_per_key" => "storage.filter_bits_per_key",
-        "garbage_percent" => "storage.value_garbage_percent",
-        "table_len" => "storage.table_len",
-        "log_segment_len" => "storage.log_segment_len",
-        "memory_budget" => "storage.memory_budget",
-        "memtable_len" => "storage.memtable_len",
-        "open_tables_max" => "storage.open_tables_max",
-        "clock_leap_max" => "storage.clock_leap_max",
-        "background_rate" => "storage.background_rate",
-        other => other,
-    }
+    let mut defaults = Raw::default();
+    let rows = defaults.rows();
+    let row = rows.iter().find(|row| row.sets_option(option));
+    row.map_or(option, |row| row.key)
 }
 
 fn parse_compression(text: &str) -> Option<Compression> {

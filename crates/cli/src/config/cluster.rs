@@ -18,7 +18,7 @@ use ringwood_service::tls::PeerTls;
 use super::address::{self, PEER_PORT};
 use super::error::ConfigError;
 use super::paths;
-use super::ranges::PARTITIONS_MAX;
+use super::schema::PARTITIONS_MAX;
 use super::schema::Role;
 use super::sources::Loaded;
 

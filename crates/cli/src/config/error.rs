@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use figment::error::Kind;
 
 use super::keys::closest;
-use super::ranges::numbers;
-use super::schema::Raw;
+use super::schema::{Raw, Row};
 
 /// An invalid configuration. The node was not started.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +88,9 @@ pub(super) fn explain(error: &figment::Error) -> ConfigError {
 /// Describes the values of a numeric `key`.
 fn whole_number(key: &str) -> String {
     let mut defaults = Raw::default();
-    match numbers(&mut defaults).iter().find(|one| one.key == key) {
+    let rows = defaults.rows();
+    let row = rows.iter().find(|row| row.key == key);
+    match row.and_then(Row::valid_values) {
         Some(range) => format!("a whole number ({range})"),
         None => "a whole number".to_owned(),
     }

@@ -2,50 +2,20 @@
 //! type of its key.
 
 use figment::value::Value;
-use ringwood_cli_core::units::{ByteRate, Span};
 
-use super::schema::Raw;
+pub(super) use super::schema::Kind;
+use super::schema::{Raw, Row};
 
 pub(super) const PREFIX: &str = "RINGWOOD_";
 /// Minimum similarity, from 0 to 1, for a key to be suggested.
 const SIMILARITY_MIN: f64 = 0.75;
-const LISTS: [&str; 5] = [
-    "allow_from",
-    "cluster.join",
-    "cluster.peer_allow_from",
-    "http.allowed_hosts",
-    "http.trusted_proxies",
-];
-
-/// The type of a key. The key decides how a value is read, so that the name `007` stays text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Text,
-    /// A list of texts.
-    List,
-    /// On or off.
-    Switch,
-    /// An integer.
-    Count,
-    /// A size, rate or duration.
-    Quantity,
-    /// A section, or a key that does not exist.
-    Other,
-}
 
 impl Kind {
-    /// Derives the type of a key from its default.
     pub(super) fn of(key: &str) -> Self {
-        let is_quantity =
-            |text: &str| text.parse::<ByteRate>().is_ok() || text.parse::<Span>().is_ok();
-        match defaults().find_ref(key) {
-            _ if LISTS.contains(&key) => Self::List,
-            Some(Value::Bool(..)) => Self::Switch,
-            Some(Value::Num(..)) => Self::Count,
-            Some(Value::String(_, text)) if is_quantity(text) => Self::Quantity,
-            Some(Value::String(..)) => Self::Text,
-            _ => Self::Other,
-        }
+        let mut defaults = Raw::default();
+        let rows = defaults.rows();
+        let row = rows.iter().find(|row| row.key == key);
+        row.map_or(Self::Other, Row::kind)
     }
 
     /// Interprets the text of a variable or of `--set`. Text that does not fit the type is returned

@@ -316,7 +316,9 @@ fn every_number_has_a_range_that_errors_state() {
             all.push(key.to_owned());
         }
     });
-    let mut limited: Vec<_> = numbers(&mut loaded.raw).iter().map(|one| one.key).collect();
+    let rows = loaded.raw.rows();
+    let limited = rows.iter().filter(|row| row.valid_values().is_some());
+    let mut limited: Vec<_> = limited.map(|row| row.key).collect();
     all.sort_unstable();
     limited.sort_unstable();
     assert_eq!(all, limited);
@@ -335,7 +337,7 @@ fn every_number_has_a_range_that_errors_state() {
 }
 
 #[test]
-fn values_accepted_by_release_0_1_are_clamped_with_a_warning() {
+fn tolerated_values_are_clamped_with_a_warning() {
     for (key, given, used) in [
         ("grace", "72h", "1d"),
         ("storage.memory_budget", "2048GiB", "1TiB"),
