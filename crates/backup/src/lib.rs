@@ -98,7 +98,8 @@ pub use changes::upload::upload_partition;
 pub use cuts::{Cuts, Pin, Share, ShareId};
 pub use dispatcher::message::{Report, Request, Task};
 pub use dispatcher::point::{
-    PointState, PointTask, divide_partitions, lasting_namespaces, renew_cuts,
+    PointState, PointTask, UpkeepActivity, UpkeepProblems, divide_partitions, lasting_namespaces,
+    renew_cuts,
 };
 pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT, TASKS_PER_NODE};
 pub use document::FORMAT;
@@ -111,7 +112,7 @@ pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune, verify_survivors};
 pub use replicas::occupancy::Occupancy;
 pub use replicas::{Replicas, RequestError};
-pub use restore::{ExpiredKeys, check_is_newest, clear_partition, restore_partition};
+pub use restore::{ExpiredKeys, check_is_newest, restore_partition};
 pub use source::Source;
 pub use store::{Fetched, Store, StoreError};
 pub use strong::log::renew_shared_cut;

@@ -12,7 +12,7 @@ use ringwood_backup::catalog::{Entry, Marks, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Restore, Work};
 use ringwood_backup::points::Window;
 use ringwood_backup::{ClusterSettings, Manifest, Plan, PointState, ReadReport};
-use ringwood_control::topology::{Feature, Topology};
+use ringwood_control::topology::Topology;
 use ringwood_env::UnixMillis;
 use ringwood_node::{Cluster, Namespace, Node};
 use ringwood_service::Result;
@@ -124,7 +124,7 @@ pub(super) fn status(ledger: &Ledger, points: Option<PointState>, now: UnixMilli
             age_seconds: newest_at.map(|cut| now.saturating_sub(cut) / 1000),
             written: state.written,
             problem: state.problem,
-            upkeep_problem: state.upkeep_problems.into_iter().flatten().next_back(),
+            upkeep_problem: state.upkeep_problems.into_worst(),
             scan_reason: state.scan_reason,
         }),
         missed_changes: ledger.missed(now).map(|missed| MissedChanges {
@@ -239,8 +239,7 @@ pub(super) async fn etcd_revisions(
     let all = RevisionRegister(backend)
         .update(None, &|_, _| Ok(()))
         .await?;
-    let seen = all.map(|all| all.seen_in(namespaces.iter().map(|one| &**one)));
-    Ok(seen.unwrap_or_default())
+    Ok(all.seen_in(namespaces.iter().map(|one| &**one)))
 }
 
 /// Returns the [generation](ringwood_backup::Origin::highest_generation) that a backup records.
@@ -287,7 +286,7 @@ pub(super) fn settings_in(topology: &Topology) -> ClusterSettings {
         json,
         spans: spans.collect(),
         homes: homes.collect(),
-        auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
+        auto_rebalance: Some(is_on),
     }
 }
 

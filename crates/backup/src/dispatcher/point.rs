@@ -1,23 +1,21 @@
-//! Divides a recovery point among the nodes, and describes the state of the points to them.
+//! Divides a recovery point among the nodes.
 //!
 //! Each node gets one task with all its partitions, so that it writes one object. A task is never moved
 //! to another node: the point fails, and the next one reads the same changes.
 
-use std::sync::Arc;
+mod cut;
+mod state;
 
 use ringwood_env::UnixMillis;
-use ringwood_node::Namespace;
 use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::{Encoded, Reader, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::cuts::{Cuts, Share};
-use crate::error::Result;
 use crate::id::BackupId;
-use crate::points::Confirmed;
-use crate::replicas::Replicas;
-use crate::strong::log::renew_shared_cut;
-use crate::strong::read::namespaces_to_share;
+
+pub use cut::{lasting_namespaces, renew_cuts};
+pub use state::{PointState, UpkeepActivity, UpkeepProblems};
 
 /// The work of one node on one point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,39 +47,6 @@ impl PointTask {
     }
 }
 
-/// The state of the points, which only the memory of the leader has. The other nodes ask for it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PointState {
-    /// The URL of the target.
-    pub url: String,
-    /// The newest point, and the time up to which it is known to be current.
-    pub confirmed: Option<Confirmed>,
-    /// The cut of the latest successful attempt.
-    pub cut: Option<UnixMillis>,
-    /// Whether the chain was intact at its latest check, so that a backup can build on it.
-    pub is_sound: bool,
-    /// The number of points that the leader has written since it took over.
-    pub written: u64,
-    /// The cause of the latest attempt's failure.
-    pub problem: Option<String>,
-    /// The cause of the latest failure of merges, of prunes and of the slow verification.
-    pub upkeep_problems: [Option<String>; 3],
-    /// The reason why the newest point scanned.
-    pub scan_reason: Option<String>,
-}
-
-impl PointState {
-    /// Adopts the state of the leader. A new leader may not know the newest point yet.
-    pub fn adopt(&mut self, mut latest: Self) {
-        if latest.url == self.url && latest.cut.is_none() {
-            latest.cut = self.cut;
-            latest.confirmed = self.confirmed.take();
-        }
-        *self = latest;
-    }
-}
-
 /// Stores a type as length-prefixed JSON.
 macro_rules! encoded_as_json {
     ($($name:ty),*) => {$(
@@ -98,41 +63,6 @@ macro_rules! encoded_as_json {
 }
 
 encoded_as_json!(PointTask, PointState);
-
-/// Takes the shared cuts of a point. A namespace that has not changed keeps its cut from `previous`, the
-/// cuts of the parent.
-///
-/// # Errors
-/// Fails if a shard stays unavailable.
-pub async fn renew_cuts(replicas: &impl Replicas, previous: &Cuts) -> Result<Cuts> {
-    let mut cuts = Cuts::default();
-    for namespace in namespaces_to_share(replicas.node()) {
-        let pins = previous.0.get(&namespace).map_or(&[][..], Vec::as_slice);
-        let pins = renew_shared_cut(replicas, namespace, pins).await?;
-        cuts.0.insert(namespace, pins);
-    }
-    Ok(cuts)
-}
-
-/// Returns the namespaces that a point lists: those that have existed from its cut until `now`. The nodes may
-/// have skipped a later one, which can already have keys if a restore or the trash has supplied it.
-///
-/// # Errors
-/// Returns the name of a namespace that was replaced or undropped meanwhile. The point must then be abandoned.
-pub fn lasting_namespaces(
-    at_cut: &[Arc<Namespace>],
-    mut now: Vec<Arc<Namespace>>,
-) -> Result<Vec<Arc<Namespace>>, String> {
-    let is_continuous = |one: &Namespace| {
-        (at_cut.iter()).any(|old| old.id() == one.id() && !old.has_been_in_trash())
-    };
-    for later in now.extract_if(.., |one| !is_continuous(one)) {
-        if at_cut.iter().any(|old| old.name() == later.name()) {
-            return Err(later.name().to_owned());
-        }
-    }
-    Ok(now)
-}
 
 /// Divides `count` partitions evenly among `nodes`, and prefers a node for which `is_local` holds. A
 /// node without partitions is left out.

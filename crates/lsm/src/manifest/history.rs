@@ -25,14 +25,21 @@ pub struct DeleteHold {
     pub len_max: u64,
 }
 
+/// The latest changes that have no sequence number. Both kinds share one counter, and 0 stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LastEvents {
+    /// The count of the last backfill.
+    pub(crate) backfill: u64,
+    /// The count of the last removal of damage.
+    pub(crate) loss: u64,
+}
+
 /// The facts about one keyspace that the sequence numbers in its tables do not show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct History {
     /// Distinguishes this history from those of other keyspaces, and from earlier ones of this keyspace.
     pub(crate) id: u64,
-    /// Backfills and removals of damage share one counter. These are the counts of the last backfill
-    /// and of the last removal, or 0.
-    pub(crate) last_events: [u64; 2],
+    pub(crate) last_events: LastEvents,
     /// Compactions may have dropped the deletes up to this one.
     pub(crate) dropped: SeqNo,
     pub(crate) holds: BTreeMap<u8, DeleteHold>,
@@ -45,14 +52,15 @@ impl History {
         let bytes = [&identity.to_le_bytes()[..], origin.as_flattened()].concat();
         Self {
             id: xxhash_rust::xxh3::xxh3_64(&bytes),
-            last_events: [0; 2],
+            last_events: LastEvents::default(),
             dropped: last,
             holds: BTreeMap::new(),
         }
     }
 
+    /// Returns the number of backfills and removals of damage so far.
     pub(crate) fn events(&self) -> u64 {
-        self.last_events[0].max(self.last_events[1])
+        self.last_events.backfill.max(self.last_events.loss)
     }
 
     /// Returns the number above which the holds keep all deletes.
@@ -74,7 +82,7 @@ impl History {
     }
 
     pub(super) fn to_numbers(&self) -> impl Iterator<Item = u64> {
-        let [backfill, loss] = self.last_events;
+        let LastEvents { backfill, loss } = self.last_events;
         let holds = (self.holds.iter())
             .flat_map(|(&id, hold)| [id.into(), hold.after.get(), hold.until, hold.len_max]);
         [self.id, backfill, loss, self.dropped.get()]
@@ -97,7 +105,10 @@ impl History {
         };
         Some(Self {
             id: *id,
-            last_events: [*backfill, *loss],
+            last_events: LastEvents {
+                backfill: *backfill,
+                loss: *loss,
+            },
             dropped: seq(*dropped)?,
             holds: holds.iter().map(hold).collect::<Option<_>>()?,
         })

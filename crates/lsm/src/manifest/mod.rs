@@ -20,7 +20,7 @@ mod version;
 
 pub(crate) use edit::Edit;
 pub use history::DeleteHold;
-pub(crate) use history::History;
+pub(crate) use history::{History, LastEvents};
 #[cfg(fuzzing)]
 pub(crate) use log::fuzz;
 pub(crate) use log::{Manifest, Reading, next_unused_number};

@@ -74,7 +74,7 @@ impl Store {
             let history = lock(&keyspace.history);
             history.check(since, self.commit.published())?;
             let is_backfilled = history.is_backfilled(since, scan.first(), range.1)?;
-            (is_backfilled, history.has_deletes_after(since.seq()))
+            (is_backfilled, history.keeps_all_deletes_after(since.seq()))
         };
         let filter = (!is_backfilled).then_some(ChangeFilter {
             after: since.seq(),
@@ -101,7 +101,7 @@ impl Store {
     ) -> Result<()> {
         self.change_holds(keyspace, |history| {
             history.check(since, self.commit.published())?;
-            if !history.has_deletes_after(since.seq()) {
+            if !history.keeps_all_deletes_after(since.seq()) {
                 return Err(Error::ChangesGone { after: since.seq() });
             }
             let hold = DeleteHold {

@@ -8,9 +8,9 @@ use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 
 use crate::error::{Error, Result};
 use crate::key::SeqNo;
-use crate::manifest::History;
+use crate::manifest::{History, LastEvents};
 
-/// The number of events whose key ranges are kept.
+/// The number of events whose key ranges are kept, which bounds their memory. An older event counts for all keys.
 const RECENT_MAX: usize = 4096;
 
 /// A point in the history of one keyspace; see [`Keyspace::position`](crate::Keyspace::position).
@@ -67,15 +67,33 @@ impl ChangePosition {
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) keys: RangeInclusive<Vec<u8>>,
-    /// Whether damage was removed. Otherwise, a backfill was committed.
-    pub(crate) is_loss: bool,
+    pub(crate) kind: EventKind,
+}
+
+/// The cause of an [`Event`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EventKind {
+    /// An ingestion has added rows below all existing ones. A consumer must read the range again.
+    Backfill,
+    /// The removal of damage has lost rows. Earlier positions in the range are invalid.
+    Loss,
+}
+
+impl EventKind {
+    /// Records that the event with the number `count` is the last one of this kind.
+    fn set_last(self, last: &mut LastEvents, count: u64) {
+        match self {
+            Self::Backfill => last.backfill = count,
+            Self::Loss => last.loss = count,
+        }
+    }
 }
 
 impl Event {
     /// Adds the event to `history`, and returns its count.
     pub(crate) fn count(&self, history: &mut History) -> u64 {
         let count = history.events() + 1;
-        history.last_events[usize::from(self.is_loss)] = count;
+        self.kind.set_last(&mut history.last_events, count);
         count
     }
 }
@@ -88,7 +106,7 @@ pub(crate) struct OpenHistory {
     /// The recent events with their counts, oldest first.
     recent: VecDeque<(u64, Event)>,
     /// Like [`History::last_events`], for the events that `recent` lacks.
-    last_without_keys: [u64; 2],
+    last_without_keys: LastEvents,
     /// The sequence numbers that the last crash may have lost.
     lost: Range<SeqNo>,
 }
@@ -109,7 +127,7 @@ impl OpenHistory {
         if self.recent.len() > RECENT_MAX
             && let Some((count, oldest)) = self.recent.pop_front()
         {
-            self.last_without_keys[usize::from(oldest.is_loss)] = count;
+            oldest.kind.set_last(&mut self.last_without_keys, count);
         }
     }
 
@@ -132,7 +150,8 @@ impl OpenHistory {
             .ok_or(Error::ChangesGone { after: since.seq })
     }
 
-    pub(crate) fn has_deletes_after(&self, seq: SeqNo) -> bool {
+    /// Returns whether no compaction can have dropped a delete above `seq`.
+    pub(crate) fn keeps_all_deletes_after(&self, seq: SeqNo) -> bool {
         self.stored.dropped <= seq
     }
 
@@ -144,16 +163,20 @@ impl OpenHistory {
         first: &[u8],
         end: Bound<&[u8]>,
     ) -> Result<bool> {
-        let mut has_happened = self.last_without_keys.map(|count| count > since.events);
+        let mut is_backfilled = self.last_without_keys.backfill > since.events;
+        let mut has_loss = self.last_without_keys.loss > since.events;
         let newest_first = self.recent.iter().rev();
         for (_, event) in newest_first.take_while(|(count, _)| *count > since.events) {
-            let begins_in_time = (Bound::Unbounded, end).contains(&&event.keys.start()[..]);
-            has_happened[usize::from(event.is_loss)] |=
-                begins_in_time && first <= &event.keys.end()[..];
+            let starts_before_end = (Bound::Unbounded, end).contains(&&event.keys.start()[..]);
+            let overlaps = starts_before_end && first <= &event.keys.end()[..];
+            match event.kind {
+                EventKind::Backfill => is_backfilled |= overlaps,
+                EventKind::Loss => has_loss |= overlaps,
+            }
         }
-        match has_happened {
-            [_, true] => Err(Error::ChangesGone { after: since.seq }),
-            [is_backfilled, false] => Ok(is_backfilled),
+        if has_loss {
+            return Err(Error::ChangesGone { after: since.seq });
         }
+        Ok(is_backfilled)
     }
 }

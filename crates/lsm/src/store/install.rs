@@ -32,7 +32,7 @@ use crate::manifest::{Edit, History, Manifest, Table, ValueLog, Version};
 use crate::options::KeyspaceOptions;
 use crate::sstable::ValueLogMeta;
 use crate::store::Store;
-use crate::store::history::Event;
+use crate::store::history::{Event, EventKind};
 use crate::store::keyspaces::OpenKeyspace;
 use crate::store::view::{LoggedMemtable, View};
 use crate::util::locks::lock;
@@ -233,7 +233,7 @@ impl Store {
             ingestion: Some(seq),
             event: (seq == SeqNo::ZERO).then(|| Event {
                 keys: keys.clone(),
-                is_loss: false,
+                kind: EventKind::Backfill,
             }),
             ..self.added_at(0, made)
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::Job;
 use ringwood_backup::points::{self, MergedRun, Point};
-use ringwood_backup::{BackupId, ClusterTag, catalog};
+use ringwood_backup::{BackupId, ClusterTag, UpkeepActivity, catalog};
 use ringwood_service::Result;
 use ringwood_service::backup::job_context;
 use ringwood_service::internals::Guard;
@@ -25,13 +25,6 @@ const SCRUB_PAUSE_FACTOR: u32 = 50;
 /// How long damage stays reported, although the later steps succeed.
 const DAMAGE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
-#[derive(Clone, Copy, Debug)]
-enum Activity {
-    Merge,
-    Prune,
-    Verification,
-}
-
 type MergeRequest = (Arc<Point>, oneshot::Sender<MergedRun>);
 
 /// Runs one merge at a time in the background.
@@ -48,7 +41,7 @@ impl Merger {
             let mut upkeep = Upkeep::new(tenure);
             while let Some((head, result)) = queue.recv().await {
                 let merged = Box::pin(upkeep.merge(&head)).await;
-                upkeep.report(Activity::Merge, &merged);
+                upkeep.report(UpkeepActivity::Merge, &merged);
                 match merged {
                     // The chain may have been replaced meanwhile.
                     Ok(Some(merged)) => drop(result.send(merged)),
@@ -91,7 +84,7 @@ pub(super) async fn run(tenure: &Tenure<'_>) {
         loop {
             sleep(tenure.settings.check_interval()).await;
             let pruned = Box::pin(upkeep.prune()).await;
-            upkeep.report(Activity::Prune, &pruned);
+            upkeep.report(UpkeepActivity::Prune, &pruned);
         }
     };
     let verification = async {
@@ -109,7 +102,7 @@ pub(super) async fn run(tenure: &Tenure<'_>) {
                 Err(_) => {}
             }
             if damaged_at.is_none_or(|at| at == began || at.elapsed() > DAMAGE_PERIOD) {
-                upkeep.report(Activity::Verification, &result);
+                upkeep.report(UpkeepActivity::Verification, &result);
             }
         }
     };
@@ -178,13 +171,13 @@ impl<'a> Upkeep<'a> {
     }
 
     /// Records the result of an activity, and logs the first failure in a row.
-    fn report<T>(&mut self, activity: Activity, result: &Result<T>) {
+    fn report<T>(&mut self, activity: UpkeepActivity, result: &Result<T>) {
         let problem = result.as_ref().err().map(ToString::to_string);
         if problem.is_some() {
             self.targets.clear();
         }
         self.tenure.report(|state| {
-            let previous = &mut state.upkeep_problems[activity as usize];
+            let previous = state.upkeep_problems.of(activity);
             if let (Some(error), None) = (&problem, &previous) {
                 tracing::warn!(
                     ?activity,

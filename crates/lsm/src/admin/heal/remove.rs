@@ -16,7 +16,7 @@ use crate::files::table_path;
 use crate::manifest::{BOTTOM, Table};
 use crate::sstable::{Pointer, salvage};
 use crate::store::Store;
-use crate::store::history::Event;
+use crate::store::history::{Event, EventKind};
 use crate::store::keyspaces::OpenKeyspace;
 use crate::util::locks::lock;
 
@@ -102,7 +102,7 @@ impl Store {
         let lost = damage.keys.first().zip(damage.keys.last());
         let event = lost.map(|(first, last)| Event {
             keys: first.start().clone()..=last.end().clone(),
-            is_loss: true,
+            kind: EventKind::Loss,
         });
         self.install_compaction(keyspace, &[(level, Arc::clone(table))], level, made, event)
     }

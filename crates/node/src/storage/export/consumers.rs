@@ -148,7 +148,7 @@ impl PartitionStore {
         let everything = || Ok(Ok(self.data.range(bounds, &options)?.with_hidden_keys()));
         let since = match range.since {
             // INVARIANT consumer-2: the consumer would keep a key whose tombstone has been purged.
-            ChangeMark::Clock { seen } if !self.has_deletes_after(range, seen) => {
+            ChangeMark::Clock { seen } if !self.keeps_all_deletes_after(range, seen) => {
                 return Ok(Err(MarkRefusal::DeletesPurged));
             }
             ChangeMark::Clock { seen } if !range.is_copy => {
@@ -177,7 +177,7 @@ impl PartitionStore {
     }
 
     /// Returns whether `seen` covers every tombstone of the namespace that this replica has lost to a purge.
-    fn has_deletes_after(&self, range: ChangeRange<'_>, seen: &DotSet) -> bool {
+    fn keeps_all_deletes_after(&self, range: ChangeRange<'_>, seen: &DotSet) -> bool {
         let mut guard = self.allocator.lock(&[range.partition]);
         let state = guard.seen_unrefreshed(range.partition);
         seen.contains(state.known().clocks().purged())

@@ -8,6 +8,14 @@
 //! could wait for each other forever, and a list can exceed the budget. One list at a time may therefore
 //! *overdraw*: it continues without further reservations.
 //!
+//! A request takes these steps:
+//!
+//! 1. [`Lists::reserve_first_page`] sizes the first call to the shard, and [`Lists::begin`] records its result.
+//! 2. For each further page, [`Lists::reserve_page`] grows the reservation or takes the overdraft, and
+//!    [`Lists::encode`] stores the page.
+//! 3. [`Lists::repeat`] returns to step 1 if the request must read its ranges again. It keeps the memory.
+//! 4. [`Lists::finish`] passes the pages and their memory to the response.
+//!
 //! # Invariants
 //! - `lists-1`: all lists together exceed the budget by at most the size limit of one response.
 //! - `lists-2`: a list that waits with a reservation also waits for the overdraft, whose holder waits for no memory.
@@ -30,6 +38,18 @@ const PAGE_FACTOR: usize = 4;
 /// The memory of an item besides its key and value, with room for the growth of its list and for a sort.
 const SORTED_ITEM_LEN: usize = 3 * size_of::<Item>();
 
+/// The encoded size of an item besides its key and value. Its revisions, version, lease and field tags take
+/// up to about this many bytes.
+const ITEM_OVERHEAD_LEN: usize = 64;
+/// A page has at most this share of the budget. With [`PAGE_FACTOR`], eight lists can then read a page at once.
+const PAGES_PER_BUDGET: usize = 32;
+/// The smallest size of a page with a reservation. It keeps a small budget from causing many round trips.
+const PAGE_LEN_MIN: u32 = 8 * SMALL_PAGE_LEN;
+/// The smallest first page with a reservation. A smaller one would gain little over a page that needs none.
+const FIRST_PAGE_LEN_MIN: u32 = 4 * SMALL_PAGE_LEN;
+/// Each shorter list lowers the estimate of first pages by this share, so it halves after eleven lists.
+const DECAY_DIVISOR: usize = 16;
+
 /// The memory that the lists of a node share.
 #[derive(Debug)]
 pub struct ListPool {
@@ -48,16 +68,25 @@ pub struct Lists<'a> {
     pool: &'a ListPool,
     tenant: Tenant,
     encode: fn(Vec<Item>) -> Bytes,
-    /// The size of the first page, if that has a reservation.
-    first_page_len: Option<u32>,
-    is_repeated: bool,
+    attempt: Attempt,
     /// The size of the results of the request's first call to the shard.
     first_len: usize,
     /// The size of all encoded pages.
     encoded_len: usize,
     lists: Vec<EncodedList>,
+    /// The memory from the budget. It is `None` until a page needs some.
     reservation: Option<Reservation>,
+    /// While the request holds the overdraft, its reservation no longer grows.
     overdraft: Option<Reservation>,
+}
+
+/// One read of the ranges of a request. `first_page_len` is `None` if the first page has no reservation.
+#[derive(Clone, Copy)]
+enum Attempt {
+    /// The first read chooses the size of its first page.
+    First { first_page_len: Option<u32> },
+    /// A further read uses the same size, for which it already has the memory.
+    Repeated { first_page_len: Option<u32> },
 }
 
 /// The items of one range read.
@@ -82,8 +111,8 @@ impl ListPool {
     /// Creates a pool that reserves from `budget`. A list that has to wait for that first reserves its first page from `waiting`.
     #[must_use]
     pub fn new(budget: &Budget, waiting: &Budget, response_len_max: usize) -> Self {
-        let page_len = u32::try_from(budget.capacity() / 32).unwrap_or(PAGE_LEN);
-        let page_len = page_len.clamp(8 * SMALL_PAGE_LEN, PAGE_LEN);
+        let page_len = u32::try_from(budget.capacity() / PAGES_PER_BUDGET).unwrap_or(PAGE_LEN);
+        let page_len = page_len.clamp(PAGE_LEN_MIN, PAGE_LEN);
         Self {
             budget: budget.of(Tenant::NODE),
             waiting: waiting.of(Tenant::NODE),
@@ -109,8 +138,9 @@ impl<'a> Lists<'a> {
             pool,
             tenant,
             encode,
-            first_page_len: None,
-            is_repeated: false,
+            attempt: Attempt::First {
+                first_page_len: None,
+            },
             first_len: 0,
             encoded_len: 0,
             lists: Vec::new(),
@@ -121,7 +151,9 @@ impl<'a> Lists<'a> {
 
     /// Discards the lists, but keeps their memory and their page sizes for a second read of the same ranges.
     pub fn repeat(&mut self) {
-        self.is_repeated = true;
+        if let Attempt::First { first_page_len } = self.attempt {
+            self.attempt = Attempt::Repeated { first_page_len };
+        }
         self.encoded_len = 0;
         self.lists.clear();
     }
@@ -145,15 +177,17 @@ impl<'a> Lists<'a> {
     /// Reserves a first page that suits the recent lists, and returns its size. Most lists are short, so
     /// they do not wait for memory. Without spare memory, they start with a [small page](SMALL_PAGE_LEN).
     pub(super) fn reserve_first_page(&mut self) -> Option<u32> {
-        if self.is_repeated {
-            return self.first_page_len;
+        if let Attempt::Repeated { first_page_len } = self.attempt {
+            return first_page_len;
         }
+        // Twice the recent size leaves room for a list that has grown.
         let len = u32::try_from(2 * self.pool.recent_len.load(Relaxed)).unwrap_or(PAGE_LEN);
-        let len = len.clamp(4 * SMALL_PAGE_LEN, self.pool.page_len);
+        let len = len.clamp(FIRST_PAGE_LEN_MIN, self.pool.page_len);
         let budget = self.pool.budget.of(self.tenant);
         self.reservation = budget.take_spare(PAGE_FACTOR * len as usize);
-        self.first_page_len = self.reservation.as_ref().map(|_| len);
-        self.first_page_len
+        let first_page_len = self.reservation.as_ref().map(|_| len);
+        self.attempt = Attempt::First { first_page_len };
+        first_page_len
     }
 
     /// Records the size of the results of the first call, and whether all their ranges are complete.
@@ -163,7 +197,7 @@ impl<'a> Lists<'a> {
             let page_len = self.pool.page_len as usize;
             let recent = self.pool.recent_len.load(Relaxed);
             let len = if is_complete { len } else { page_len };
-            let recent = len.max(recent - recent / 16).min(page_len);
+            let recent = len.max(recent - recent / DECAY_DIVISOR).min(page_len);
             self.pool.recent_len.store(recent, Relaxed);
         }
     }
@@ -208,7 +242,8 @@ impl<'a> Lists<'a> {
         while !items.is_empty() {
             let mut len = 0;
             let before = items.iter().rposition(|item| {
-                len += 64 + item.key.len() + item.record.value.len();
+                len += ITEM_OVERHEAD_LEN + item.key.len() + item.record.value.len();
+                // The margin keeps an ordinary page from the shard in one piece.
                 len > 2 * PAGE_LEN as usize
             });
             let page = (self.encode)(match before {
