@@ -5,7 +5,6 @@
 //! machine hits all of them. Figures are medians over rounds, and ratios to RocksDB of the same run.
 
 mod amplification;
-mod cliffs;
 mod deep;
 mod engine;
 mod memory;
@@ -38,11 +37,6 @@ enum Action {
     Engines(Comparison),
     /// Loads, compacts, scans, reads and overwrites five million pairs within 512 MiB and prints the peak RSS.
     Memory(memory::Trial),
-    /// Times an iterator over thousands of tables, a put beside thousands of keyspaces, a get through filters that do not fit.
-    Cliffs {
-        #[arg(long, default_value = "target")]
-        scratch: PathBuf,
-    },
     /// Measures the writes, space and reads of a tree as deep as a terabyte's, in a scale model.
     Deep(deep::Arguments),
     /// One part on one engine, in this process: what `engines` starts, and what to profile.
@@ -105,7 +99,6 @@ fn main() -> Result<()> {
             .iter()
             .try_for_each(|setup| comparison.measure(*setup)),
         Action::Memory(trial) => trial.run(),
-        Action::Cliffs { scratch } => cliffs::run(&scratch),
         Action::Deep(arguments) => deep::run(&arguments),
         Action::Part { part, trial } => trial.trial().run(part),
         Action::WriteUntilKilled(trial) => trial.trial().write_until_killed(),

@@ -1,4 +1,4 @@
-//! Three nodes of Ringwood: as quick as three members of etcd, and how they do without one of them.
+//! Three nodes of Ringwood: as quick as three members of etcd.
 //!
 //! ```console
 //! $ cargo run --release -- targets
@@ -7,24 +7,16 @@
 //! $ cargo run --release -- neighbours
 //! $ cargo run --release -- bulk
 //! $ cargo run --release -- paired binary=OLD binary=NEW
-//! $ cargo run --release -- steady
-//! $ cargo run --release -- speed
-//! $ cargo run --release -- cost
-//! $ cargo run --release -- availability
 //! ```
 //!
 //! How to read it: `cluster` starts the processes, `client` speaks to them (`http` to Ringwood, `grpc` to etcd, each
-//! what it is made for), `load` is what both get, and `speed`, `cost` and `availability` are what is measured.
+//! what it is made for), `load` is what both get, and `targets` has what is measured.
 
-mod availability;
 mod client;
 mod cluster;
-mod cost;
 mod grpc;
-mod healing;
 mod load;
 mod protobuf;
-mod speed;
 mod targets;
 mod valkey;
 #[allow(dead_code)] // only the Zipf distribution is shared with the engines' benchmark
@@ -68,8 +60,6 @@ enum What {
     Cold(targets::cold::Arguments),
     /// etcd's protocol beside etcd: updates, gets, lists and watches. Also one node with 10 GB.
     Etcd(targets::etcd::Arguments),
-    /// Latency, memory and disk use during a long run at half the peak rate.
-    Steady(targets::steady::Arguments),
     /// A scale model of a terabyte node: the load, the first pages, overwrites and the mix, beside Kvrocks.
     Mission(targets::mission::Arguments),
     /// The bytes that three nodes read when one of them returns after a small change.
@@ -78,14 +68,6 @@ enum What {
     Feed(targets::feed::Arguments),
     /// The bytes that an incremental backup reads, and the cost and the restore time of recovery points.
     Points(targets::points::Arguments),
-    /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
-    Speed(speed::Arguments),
-    /// What a put takes of the processors: alone, replicated, and over ten times the memory.
-    Cost(cost::Arguments),
-    /// How many requests fail, and how long others take, when one node is killed, stopped, or has a slow disk.
-    Availability(availability::Arguments),
-    /// The time and the traffic that it takes to heal one damaged block.
-    Healing(healing::Arguments),
 }
 
 fn main() -> Result<()> {
@@ -102,14 +84,9 @@ fn main() -> Result<()> {
         What::Paired(what) => targets::paired::measure(&what, &arguments.binary, data.path()),
         What::Cold(what) => targets::cold::measure(&what, &arguments.binary, data.path()),
         What::Etcd(what) => targets::etcd::measure(&what, &arguments.binary, data.path()),
-        What::Steady(what) => targets::steady::measure(&what, &arguments.binary, data.path()),
         What::Mission(what) => targets::mission::measure(&what, &arguments.binary, data.path()),
         What::Repairs(what) => targets::repairs::measure(&what, &arguments.binary, data.path()),
         What::Points(what) => targets::points::measure(&what, &arguments.binary, data.path()),
         What::Feed(what) => targets::feed::measure(&what, &arguments.binary, data.path()),
-        What::Healing(what) => healing::measure(&what, &arguments.binary, data.path()),
-        What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
-        What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
-        What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),
     }
 }

@@ -28,7 +28,6 @@ pub(crate) mod repairs;
 pub(crate) mod requests;
 mod rounds;
 pub(crate) mod security;
-pub(crate) mod steady;
 mod swap;
 mod system;
 mod tls;

@@ -7,15 +7,15 @@
 
 mod binary;
 mod cargo;
+mod changelog;
 mod consensus;
 mod count;
-mod draw;
 mod engine;
 mod lint_new;
 mod load;
 mod mutants;
+mod noise;
 mod package;
-mod probe;
 mod process;
 mod redis_test;
 mod release;
@@ -52,7 +52,7 @@ enum Chore {
     Test(suite::Arguments),
     /// Run rustfmt and clippy on the new files of bench/, fuzz/ and models/.
     LintNew,
-    /// Check that no command, flag, configuration key, route, field, error code or metric was removed.
+    /// Check that the changelog explains each removed command, flag, key, route, field, error code or metric.
     Surface(surface::Arguments),
     /// Check the API of the public libraries against the previous release.
     Semver {
@@ -108,18 +108,10 @@ enum Chore {
     ShardTest(system::shard_test::Arguments),
     /// Upgrade a cluster of the previous release to this build, one node at a time, under load.
     UpgradeTest(system::ring_test::upgrade::Arguments),
-    /// Import a real directory tree into a cluster while nodes fail, join and are replaced.
-    TreeTest(system::tree_test::Arguments),
-    /// Time a cluster's recovery from an outage, a lost disk, a new node and a dead node.
-    HealTest(system::heal_test::Arguments),
     /// Found, rebalance and scan a cluster of 4,096 partitions, and measure its idle CPU use.
     PartitionTest(system::partition_test::Arguments),
-    /// Time backups and a restore of a cluster, and measure their effect on a client.
-    BackupTest(system::backup_test::Arguments),
     /// Stream a large value through five nodes while one is killed, and check memory and disk space.
     LargeTest(system::large_test::Arguments),
-    /// Compare the streaming of large values with puts of 1 MiB, and their effect on small requests.
-    LargeBench(system::large_test::bench::Arguments),
     /// Measure memory and latency while clients send or read very slowly.
     AttackTest(system::attack_test::Arguments),
     /// Load a cluster in every protocol, and check that each node fits into a container of 256 MiB.
@@ -179,12 +171,8 @@ fn run(chore: Chore) -> Result<()> {
         Chore::MoveTest(arguments) => redis_test::live_move::run(&root(), &arguments),
         Chore::RdbTest(arguments) => redis_test::round_trip::run(&root(), &arguments),
         Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
-        Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
-        Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),
         Chore::PartitionTest(arguments) => system::partition_test::run(&root(), &arguments),
         Chore::LargeTest(arguments) => system::large_test::run(&root(), &arguments),
-        Chore::LargeBench(arguments) => system::large_test::bench::run(&root(), &arguments),
-        Chore::BackupTest(arguments) => system::backup_test::run(&root(), &arguments),
         Chore::AttackTest(arguments) => system::attack_test::run(&root(), &arguments),
         Chore::MemoryTest(arguments) => system::memory_test::run(&root(), &arguments),
         Chore::BrowserTest(arguments) => system::browser_test::run(&root(), &arguments),

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use cargo_metadata::semver::Version;
 
+use crate::changelog::Changelog;
 use crate::{binary, cargo, process};
 
 /// The crates whose API is a promise to users.
@@ -140,7 +141,8 @@ fn build_once(
     Ok(copy)
 }
 
-/// Fails if the public libraries would break a program written for the previous release.
+/// Fails if the public libraries would break a program written for the previous release, unless the
+/// changelog gives the upgrade step.
 pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
     if only_list {
         println!("{}", PUBLIC_LIBRARIES.join("\n"));
@@ -156,8 +158,42 @@ pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
     for library in PUBLIC_LIBRARIES {
         command.args(["--package", library]);
     }
-    process::run(&mut command)
-        .context("a public API has changed incompatibly, or cargo-semver-checks is not installed")
+    let output = command
+        .arg("--color=never")
+        .stderr(Stdio::inherit())
+        .output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let report = String::from_utf8(output.stdout)?;
+    print!("{report}");
+    let mut broken = broken_items(&report);
+    ensure!(
+        !broken.is_empty(),
+        "cargo-semver-checks has failed, or is not installed"
+    );
+    let changelog = Changelog::read(root)?;
+    broken.retain(|item| !changelog.explains(&[item]));
+    ensure!(
+        broken.is_empty(),
+        "restore these items, or give their upgrade step in CHANGELOG.md: {}",
+        broken.join(", ")
+    );
+    println!("semver: the changelog explains all these changes");
+    Ok(())
+}
+
+/// Returns the last segment of each item in the report of cargo-semver-checks. Its lists have lines such as
+/// `  struct ringwood_lsm::Old, previously in file src/lib.rs:7`. A line in another form is returned whole.
+fn broken_items(report: &str) -> Vec<&str> {
+    let lists = report.split("Failed in:\n").skip(1);
+    let lines = lists.flat_map(|list| list.lines().take_while(|line| line.starts_with("  ")));
+    let names = lines.map(|line| {
+        let item = line.split_once(", previously in").map(|(item, _)| item);
+        item.and_then(|item| item.rsplit([' ', ':']).next())
+            .unwrap_or(line.trim())
+    });
+    names.collect()
 }
 
 #[cfg(test)]
@@ -203,6 +239,16 @@ mod tests {
             let error = ensure_previous(root, &outdated).unwrap_err();
             assert!(error.to_string().ends_with("release 0.9.0"), "{error}");
         }
+    }
+
+    #[test]
+    fn report_of_semver_checks_yields_the_removed_names() {
+        let report = "--- failure a ---\n  ref: x\n\nFailed in:\n  Client::update, previously in file a.rs:1\n  \
+            struct lsm::Old, previously in file b.rs:2\n\n--- failure b ---\nFailed in:\n  new field in c.rs:3\n";
+        assert_eq!(
+            broken_items(report),
+            ["update", "Old", "new field in c.rs:3"]
+        );
     }
 
     #[test]

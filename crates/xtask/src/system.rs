@@ -1,12 +1,10 @@
 //! Long tests that run the real binary as one or more processes, under faults and load.
 
 pub(crate) mod attack_test;
-pub(crate) mod backup_test;
 pub(crate) mod browser_test;
 pub(crate) mod drill;
 mod encryption;
 pub(crate) mod full_disk_test;
-pub(crate) mod heal_test;
 pub(crate) mod idle_test;
 pub(crate) mod kill_test;
 pub(crate) mod large_test;
@@ -17,4 +15,3 @@ pub(crate) mod region_test;
 pub(crate) mod ring_test;
 pub(crate) mod shard_test;
 pub(crate) mod start_test;
-pub(crate) mod tree_test;

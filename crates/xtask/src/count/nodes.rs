@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ringwood_testkit::ports;
+use ringwood_testkit::{ports, wait};
 use serde_json::json;
 
 use super::callgrind::{self, Totals};
@@ -27,7 +27,12 @@ const CONNECTIONS: usize = 60;
 /// The number of rounds in which an increase must appear.
 const ROUNDS: usize = 3;
 const OPERATIONS: [(Operation, &str); 2] = [(Operation::Get, "get"), (Operation::Put, "put")];
-const RECORDS_METRIC: &str = "ringwood_engine_records_written_total ";
+const RECORDS_METRIC: &str = "ringwood_engine_records_written_total";
+/// A node reports this metric once it has scrubbed all its partitions.
+const SCRUB_METRIC: &str = "ringwood_cluster_scrub_age_seconds";
+const SCRUB_PATIENCE: Duration = Duration::from_secs(300);
+/// Tombstone GC starts 20 s after the repair that precedes the scrub, and soon ends on an empty node.
+const FIRST_GC_DELAY: Duration = Duration::from_secs(25);
 
 #[derive(clap::Args)]
 pub(super) struct NodeArguments {
@@ -164,8 +169,7 @@ fn report(baseline: &[Sample], samples: &[Sample]) -> Vec<String> {
 struct Sample {
     name: String,
     nodes: Vec<Totals>,
-    /// `None` for a release without the metric.
-    records: Option<u64>,
+    records: u64,
 }
 
 impl Sample {
@@ -185,7 +189,7 @@ impl Sample {
             self.instructions(),
             each(self.sum(|node| node.allocations)),
             each(self.sum(|node| node.wake_ups)),
-            self.records.map(each).unwrap_or_default()
+            each(self.records)
         )
     }
 }
@@ -233,6 +237,7 @@ impl Nodes {
         urls.set(servers.iter().map(|one| one.url().to_owned()).collect());
         if workload.nodes > 1 {
             urls.until_whole()?;
+            await_start_up_work(&servers)?;
         }
         if let Some(name) = workload.namespace {
             urls.create_namespace(name, &json!({ "mode": "strong" }))?;
@@ -273,9 +278,7 @@ impl Nodes {
         Ok(Sample {
             name: name.to_owned(),
             nodes: nodes.collect::<Result<_>>()?,
-            records: before
-                .zip(self.records()?)
-                .map(|(before, after)| after - before),
+            records: self.records()? - before,
         })
     }
 
@@ -293,16 +296,21 @@ impl Nodes {
     }
 
     /// Returns the number of records that the engines have written so far.
-    fn records(&self) -> Result<Option<u64>> {
-        let of_node = |server: &Server| {
-            let page = http::call("GET", server.url(), "/metrics", "")?;
-            let count = page
-                .lines()
-                .find_map(|line| line.strip_prefix(RECORDS_METRIC));
-            Ok(count.map(str::parse::<u64>).transpose()?)
-        };
+    fn records(&self) -> Result<u64> {
+        let of_node = |server: &Server| http::metric::<u64>(server.url(), RECORDS_METRIC);
         self.servers.iter().map(of_node).sum()
     }
+}
+
+/// Waits for the first repair, scrub and tombstone GC of a new cluster, which would otherwise count as
+/// the cost of requests.
+fn await_start_up_work(servers: &[Server]) -> Result<()> {
+    for server in servers {
+        let scrub_age = || http::metric::<u64>(server.url(), SCRUB_METRIC);
+        wait::retry(SCRUB_PATIENCE, Duration::from_secs(1), scrub_age)?;
+    }
+    thread::sleep(FIRST_GC_DELAY);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -319,7 +327,7 @@ mod tests {
             Sample {
                 name: name.to_owned(),
                 nodes: vec![node(), node()],
-                records: None,
+                records: 0,
             }
         })
     }

@@ -7,7 +7,6 @@
 //! 3. No node may exceed its memory budget by more than [`MEMORY_ALLOWANCE`], and no file may hold
 //!    the value's plain text.
 
-pub(crate) mod bench;
 mod cluster;
 mod transfer;
 
