@@ -5,11 +5,10 @@ import os
 import time
 from random import Random
 
-from drill import expected
 from drill.checks import describe
 from drill.events import Event, plan
 from drill.options import Options
-from drill.report import Cell, passed
+from drill.report import PROCEDURE, STATUS, Cell, passed
 from drill.site.cluster import Cluster
 from drill.stage import Stage
 
@@ -37,10 +36,9 @@ def run(options: Options) -> list[Cell]:
         procedure, *others = perform(stage, event)
         cells += [procedure, *others]
         # After a failed procedure, the state of the cluster is unknown.
-        if not procedure.is_acceptable or number == len(events):
+        if procedure.failure or number == len(events):
             break
         stage.reset([cell.subject for cell in others if needs_reset(cell)])
-        stage.start_applications()
     return cells
 
 
@@ -49,7 +47,7 @@ def perform(stage: Stage, event: Event) -> list[Cell]:
     log.info("=== %s", event.name)
     began = time.monotonic()
     stage.begin(event.name)
-    procedure = Cell(event.name, expected.PROCEDURE, None)
+    procedure = Cell(event.name, PROCEDURE, None)
     try:
         event.procedure(stage)
         stage.await_progress()
@@ -58,20 +56,19 @@ def perform(stage: Stage, event: Event) -> list[Cell]:
         log.exception("the procedure failed")
         procedure.failure = describe(error)
     pauses = {name: runner.longest_pause(began) for name, runner in stage.runners.items()}
-    if procedure.is_acceptable:
+    if not procedure.failure:
         stage.verify_applications()
         stage.expect_clean_status()
 
-    cells = [procedure, Cell(event.name, expected.STATUS, stage.status_failure)]
+    cells = [procedure, Cell(event.name, STATUS, stage.status_failure)]
     cells += [Cell(event.name, n, runner.failure, pauses[n]) for n, runner in stage.runners.items()]
     verdict = "ok" if passed(cells) else "FAILED"
     print(f"seed {stage.options.seed}: {event.name}: {verdict} ({time.monotonic() - began:.0f} s)")
     for cell in cells:
         if cell.failure:
-            kind = "expected failure" if cell.is_acceptable else "FAILURE"
-            print(f"    {kind} of {cell.subject}: {cell.failure}")
+            print(f"    FAILURE of {cell.subject}: {cell.failure}")
     return cells
 
 
 def needs_reset(cell: Cell) -> bool:
-    return cell.subject != expected.STATUS and bool(cell.failure)
+    return cell.subject != STATUS and bool(cell.failure)

@@ -8,8 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
-from drill import expected
-from drill.apps import APPLICATIONS, ON_ETCD, ON_FEED, SHORT, WHOLE
+from drill.apps import APPLICATIONS, SHORT, WHOLE
 from drill.apps.base import Application, RedisApplication
 from drill.apps.history import Loss
 from drill.checks import Violation, in_parallel, retry
@@ -17,11 +16,9 @@ from drill.options import Options
 from drill.runner import Runner
 from drill.site.balancer import Balancer
 from drill.site.cluster import Cluster
-from drill.site.node import Node, has_feed, speaks_etcd
+from drill.site.node import Node
 from drill.site.status import await_status
 
-# The seconds for which a check waits in a cell that is expected to fail.
-EXPECTED_FAILURE_LIMIT = 10
 CLEAN = "nothing needs attention"
 CLEAN_EXCEPT_HOLD = r"^ready .*\n! Upgrades are held[^!\n]*\nready "
 
@@ -33,25 +30,17 @@ class Stage:
         self.status_failure: str | None = None
         # A hold outlasts a rollback, so `status` must still report it.
         self.is_upgrade_held = False
-        self._event = ""
         self._serials = itertools.count(1)
         self._token_names: dict[str, str] = {}
         Balancer(cluster).start()
-        self.start_applications()
-
-    def start_applications(self) -> None:
-        """Starts the applications that do not run yet. Some must wait for an upgrade."""
-        names = self.options.applications or (SHORT if self.options.short else WHOLE)
-        waiting = set() if speaks_etcd(self.cluster.release) else ON_ETCD
-        waiting = waiting if has_feed(self.cluster.release) else waiting | ON_FEED
-        self.reset([name for name in names if name not in self.runners.keys() | waiting])
+        self.reset(options.applications or (SHORT if options.short else WHOLE))
 
     def apps(self, *names: str) -> list[Application]:
         """Returns the running applications with these names, or all of them."""
         return [self.runners[name].app for name in names or APPLICATIONS if name in self.runners]
 
     def begin(self, event: str) -> None:
-        self._event, self.status_failure = event, None
+        self.status_failure = None
         for app in self.apps():
             app.event = event
 
@@ -68,7 +57,7 @@ class Stage:
     def create_namespaces(self, app: Application) -> None:
         for name, flags in app.namespaces().items():
             if isinstance(app, RedisApplication):
-                # Up to 0.18.0, `FLUSHALL` clears only the namespaces that Redis commands created.
+                # The first command of a client creates its database.
                 retry(lambda: self.cluster.redis(app.database, "DEL", "none"), self.options.limit)
                 if flags:
                     self.cluster.cli(f"namespace set {name} {flags}")
@@ -115,16 +104,15 @@ class Stage:
         since = time.monotonic()
         for runner in self.runners.values():
             runner.hurry()
-        for name, runner in self.runners.items():
-            runner.await_progress(since, self._limit(name, self.options.progress_limit))
+        for runner in self.runners.values():
+            runner.await_progress(since, self.options.progress_limit)
 
     def verify_applications(self) -> None:
         in_parallel(lambda app: self.perform(app, app.verify), self.apps(), len(APPLICATIONS))
 
     def expect_status(self, node: Node, pattern: str) -> None:
         """Requires that the headline or a warning of `ringwood status` matches `pattern` soon."""
-        limit = self._limit(expected.STATUS, self.options.progress_limit)
-        self._await_status(node, pattern, limit)
+        self._await_status(node, pattern, self.options.progress_limit)
 
     def expect_clean_status(self) -> None:
         clean, limit = CLEAN_EXCEPT_HOLD if self.is_upgrade_held else CLEAN, self.options.limit
@@ -136,9 +124,6 @@ class Stage:
                 await_status(self.cluster, node, pattern, seconds)
         except Violation as error:
             self.status_failure = str(error)
-
-    def _limit(self, subject: str, seconds: float) -> float:
-        return EXPECTED_FAILURE_LIMIT if expected.find(self._event, subject) else seconds
 
     def _install(self, name: str) -> None:
         if old := self.runners.get(name):

@@ -21,8 +21,6 @@ _ALL: list[type[Application]] = [
 ]
 APPLICATIONS = {app.name: app for app in _ALL}
 ON_ETCD = {app.name for app in _ALL if issubclass(app, EtcdApplication)}
-# These need the change feed or eventual extensions of a TTL, which came in the same release.
-ON_FEED = {Logouts.name, Search.name, Mirror.name}
 # The applications that a whole drill and a short one run by default.
 WHOLE = [name for name in APPLICATIONS if name != UncachedKubernetes.name]
 SHORT = [name for name in APPLICATIONS if name not in {*ON_ETCD, Mirror.name}]

@@ -155,7 +155,7 @@ class Mirror(FeedApplication):
             *(f"--url={node.url}" for node in self.cluster.nodes),
             *(f"--ca-cert={self.cluster.ca}", f"--token-file={token}"),
             *("mirror", self.name, "copy", "--follow", "--replace"),
-            *(f"--to-url={self._standby.url}", f"--journal={self.folder}/journal"),
+            f"--to-url={self._standby.url}",
             log="mirror",
         )
 

@@ -21,6 +21,7 @@ from drill.events import (
     mistakes,
     region,
     restarts,
+    standby,
 )
 from drill.options import Options
 from drill.stage import Stage
@@ -61,6 +62,7 @@ SHUFFLED = [
     Event(data.restore, "`FLUSHALL`, and restore everything"),
     Event(data.export_import, "Export and import"),
     Event(data.recreate, "Drop and recreate the namespace"),
+    Event(standby.change_mode),
     Event(mistakes.undrop, "Drop the namespace, and undrop it"),
     Event(mistakes.revert, "Revert a bad batch of writes"),
     Event(faults.killed_node, "A node is killed"),
@@ -87,6 +89,7 @@ EXTRAS = [
     Event(caches.local_caches),
     Event(faults.growth_with_kills),
     Event(disaster.lost_cluster),
+    Event(standby.standby_and_back),
     Event(etcd.many_objects),
     Event(etcd.kubernetes_compaction),
     Event(etcd.kubernetes_partition),

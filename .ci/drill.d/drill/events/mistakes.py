@@ -23,8 +23,6 @@ CATALOG = "catalog/"
 def undrop(stage: Stage) -> None:
     """Drops the namespaces of all applications but the bystander, and brings them back."""
     cluster = stage.cluster
-    # The trash is off in a cluster that an earlier release has created.
-    cluster.cli("cluster settings --trash-period 1d")
 
     def drop_and_undo(app: Application) -> None:
         def with_new_worker() -> None:

@@ -3,6 +3,7 @@
 Procedures use the command line, as the manual does. Waits poll the HTTP API, which costs less.
 """
 
+import copy
 import logging
 import secrets
 import shlex
@@ -53,6 +54,15 @@ class Cluster:
         create_network()
         Path("admin.token").write_text(self.token)
         self.cli("encryption create-key master.key backup.key")
+        self._found_nodes()
+
+    def found_another(self) -> "Cluster":
+        """Founds a second cluster on the same network, with the same CA, keys and admin token."""
+        other = copy.copy(self)
+        other._found_nodes()
+        return other
+
+    def _found_nodes(self) -> None:
         self.nodes = [self.create_node() for _ in range(REPLICAS)]
         self.start(*self.nodes, flags=f"--bootstrap-expect {REPLICAS}")
         self.await_settled()

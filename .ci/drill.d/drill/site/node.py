@@ -1,10 +1,8 @@
 """One node of the cluster: the launcher's node, secured and on a machine of its own."""
 
 import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache
 from pathlib import Path
 
 import launcher
@@ -64,9 +62,8 @@ class Node(launcher.Node):
             --encryption-key-file master.key --backup-key-file backup.key --token-file admin.token
         """.split()
         arguments += [f"--set={key}={value}" for key, value in SETTINGS.items()]
-        self.etcd_port = ETCD_PORT if speaks_etcd(binary) else None
-        if self.etcd_port:
-            arguments += ["--etcd-advertise", self.etcd_endpoint, "--tls-client-ca=certs/ca.crt"]
+        self.etcd_port = ETCD_PORT
+        arguments += ["--etcd-advertise", self.etcd_endpoint, "--tls-client-ca=certs/ca.crt"]
         log = Path(f"{self.name}.log")
         self.process = Process([*self.machine.enter, *self.command(*arguments)], log, VARIABLES)
 
@@ -93,14 +90,3 @@ class Node(launcher.Node):
             yield
         finally:
             self.process.send_signal(signal.SIGCONT)
-
-
-@cache
-def speaks_etcd(binary: Path) -> bool:
-    return "--etcd-listen" in subprocess.check_output([binary, "serve", "--help"], text=True)
-
-
-@cache
-def has_feed(binary: Path) -> bool:
-    usage = subprocess.check_output([binary, "namespace", "create", "--help"], text=True)
-    return "--keep-changes" in usage
