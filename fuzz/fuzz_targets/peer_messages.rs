@@ -2,9 +2,10 @@
 //! failure detector that hears all of it.
 #![no_main]
 
+use ringwood_control::bootstrap;
 use ringwood_node::{HotKeysReport, ReplyBatch, RequestBatch, TimedBatch, TimedRequest};
-use ringwood_protocol::membership::{Detector, Input, Message, Standing, Tuning};
-use ringwood_protocol::{Time, bootstrap, consensus};
+use ringwood_protocol::swim::{CommittedMember, Detector, Input, Message, Tuning};
+use ringwood_protocol::{Time, raft};
 use ringwood_service::peer::Envelope;
 use ringwood_service::runtime::Fault;
 use ringwood_types::NodeId;
@@ -12,7 +13,7 @@ use ringwood_wire::Encoded;
 
 libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
     let mut detector = Detector::new(NodeId::new(1), 1, Tuning::default(), 1, Time::ZERO);
-    let standing = |node| Standing {
+    let standing = |node| CommittedMember {
         node: NodeId::new(node),
         has_failed: false,
         stores_data: true,
@@ -20,7 +21,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
     detector.handle(Time::ZERO, Input::Members((1..=4).map(standing).collect()));
     let mut now = Time::ZERO;
     for (from, later, bytes) in messages {
-        if let Ok(message) = <consensus::Message>::decode(&bytes) {
+        if let Ok(message) = <raft::Message>::decode(&bytes) {
             assert_eq!(message.to_vec(), bytes);
         }
         if let Ok(status) = bootstrap::Status::decode(&bytes) {

@@ -1,8 +1,9 @@
 //! Arbitrary bytes as a command of the metadata group, and as its state.
 #![no_main]
 
-use ringwood_protocol::topology::placement::Goal;
-use ringwood_protocol::topology::{Plan, Request, Topology, View};
+use ringwood_control::topology::placement::Goal;
+use ringwood_control::topology::{Plan, Request, Topology};
+use ringwood_protocol::view::View;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if let Ok(request) = Request::from_bytes(bytes) {

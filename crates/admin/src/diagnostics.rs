@@ -9,7 +9,6 @@ use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
 use ringwood_service::runtime::DiagnosticsRequest;
 use ringwood_types::NodeId;
-use ringwood_wire::Kind;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -31,7 +30,7 @@ pub(crate) async fn may_hold_intents(
     }
 }
 
-/// Asks a node, unless it is down. [`Failure::Refused`] means that its version lacks the request.
+/// Asks a node, unless it is down.
 pub(crate) async fn ask<T: DeserializeOwned>(
     backend: &Backend,
     snapshot: &ClusterSnapshot,
@@ -47,16 +46,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
                 .answer(request, &backend.node, peers, &backend.replication.disk)
                 .await
         }
-        Some(peers) if is_up => {
-            let kind = Kind::DiagnosticsRequest;
-            if !kind.is_known_in(snapshot.topology.protocol()) && !peers.supports(node, kind) {
-                return Err(match peers.supports(node, Kind::AskReport) {
-                    true => Failure::Refused,
-                    false => Failure::Unreachable,
-                });
-            }
-            peers.call(node, request, Instant::now() + TIMEOUT).await?
-        }
+        Some(peers) if is_up => peers.call(node, request, Instant::now() + TIMEOUT).await?,
         _ => return Err(Failure::Unreachable),
     };
     serde_json::from_slice(&json).map_err(|_| Failure::NoResponse)

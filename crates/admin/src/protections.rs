@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ProtectionGap, ProtectionsReply, WaiveBody};
 use ringwood_control::protections::{Demands, Protection, Protections};
-use ringwood_control::topology::{BASELINE_PROTOCOL, Refused, Topology};
+use ringwood_control::topology::{Refused, Topology};
 use ringwood_service::admin::{ClusterSnapshot, commit, wait_for_peers};
 use ringwood_service::internals::{Backend, spawn_blocking};
 use ringwood_service::{RequestContext, Result, ServiceError};
@@ -85,10 +85,6 @@ async fn waive_in_cluster(
 ) -> Result<ProtectionsReply> {
     loop {
         let topology = ClusterSnapshot::take(backend).await?.topology;
-        // Such a cluster demands nothing, and a member may be unable to decode a register.
-        if topology.protocol() == BASELINE_PROTOCOL {
-            return Ok(describe(&topology));
-        }
         let changed = Demands::of(&topology).with_waiver(protections, is_waived);
         let changed = changed.settled(&topology);
         let has_time = || Instant::now() + RETRY_PAUSE < context.deadline.expires_at();

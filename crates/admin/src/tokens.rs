@@ -54,7 +54,6 @@ impl<'a> Tokens<'a> {
         }
         let secret = Secret::generate()?;
         let token = self.define(body, &secret)?;
-        self.backend.node.require(token.feature())?;
         self.check_room(&token.name)?;
         let details = describe(&token, token.created_at);
         let changed = self.store(context, token).await;

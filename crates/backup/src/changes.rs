@@ -79,10 +79,10 @@ pub(crate) async fn read(
     base.tracking.clear_report();
     base.tracking.is_worth_storing = false;
     base.share = source.assigned().id();
-    let supports = |feature| (source.cluster()).is_some_and(|one| one.node().supports(feature));
     // This node may not have the view in which an earlier backup has found the feature.
-    let keeps_leases = source.cluster().is_none()
-        || supports(Feature::LeaseBackups)
+    let keeps_leases = source
+        .cluster()
+        .is_none_or(|one| one.node().supports(Feature::LeaseBackups))
         || (base.tracking.known.values()).any(|one| one.covers_leases && one.has_position());
     let mut reader = Reader {
         store,
@@ -90,7 +90,7 @@ pub(crate) async fn read(
         partition,
         layers: &layers,
         sink,
-        reads_changes: supports(Feature::IncrementalBackups),
+        reads_changes: source.cluster().is_some(),
         keeps_leases,
         spare_base: (base.tracking.known.is_empty()).then(|| Base::of_all(store, &layers)),
         index: base,
@@ -139,7 +139,7 @@ struct Reader<'a, S, K> {
     partition: PartitionId,
     layers: &'a [Layer],
     sink: &'a mut K,
-    /// Whether all nodes can report their changes, and can read the resulting format.
+    /// Whether the source reports its changes, which the directory of a stopped node does not.
     reads_changes: bool,
     /// Whether all nodes can report their leases. Otherwise leased keys are omitted too.
     keeps_leases: bool,

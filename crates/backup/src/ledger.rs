@@ -32,10 +32,6 @@ pub use job::{
 pub use points::{ChainRecord, Missed};
 pub use schedule::Schedule;
 
-/// The former name of [`StagedRestore`].
-#[deprecated(since = "0.19.0", note = "renamed to `StagedRestore`")]
-pub type Staging = StagedRestore;
-
 /// The number of finished jobs that the ledger keeps, apart from older unfinished restores.
 const HISTORY_LEN: usize = 10;
 

@@ -112,8 +112,7 @@ pub struct Manifest {
     pub version: String,
     /// The cluster settings in their API form, or `None` for a standalone node.
     pub settings: Option<serde_json::Value>,
-    /// The cluster setting `auto_rebalance`, if the cluster has it. Release 0.4.0 rejects an unknown
-    /// field in `settings`, but ignores one here.
+    /// The cluster setting `auto_rebalance`, if the cluster has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_rebalance: Option<bool>,
     /// The namespaces. Keys of any other namespace in the segments are ignored.

@@ -1,4 +1,4 @@
-//! Restores one partition of a backup, and empties one partition of a namespace.
+//! Restores one partition of a backup.
 //!
 //! The keys are written as a client would write them, at a strict quorum. They get new dots and are
 //! routed by the ring of the restoring cluster, which may have any size (invariant 26). Where it can, `tables`
@@ -23,8 +23,7 @@ use crate::layers::Merged;
 use crate::manifest::{Manifest, SegmentRef};
 use crate::progress::Tally;
 use crate::replicas::{Replicas, request_len};
-use crate::segment::{Key, Record, Sections};
-use crate::source::read_page;
+use crate::segment::{Record, Sections};
 use crate::store::Store;
 use crate::strong;
 use crate::strong::leases::LeaseLoader;
@@ -144,42 +143,4 @@ pub async fn restore_partition(
         }
     }
     deferred.map(|()| tally)
-}
-
-/// Deletes all keys that a last-write-wins namespace has in one partition of this cluster.
-///
-/// # Errors
-/// Fails if a read or a write fails. The call can be repeated, on any node.
-pub async fn clear_partition(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    partition: PartitionId,
-) -> Result<Tally> {
-    let (mut tally, mut cursor) = (Tally::default(), None);
-    loop {
-        let scan = ringwood_node::Scan {
-            cursor,
-            keys_only: true,
-            ..Default::default()
-        };
-        let page = read_page(replicas, namespace, partition, &scan).await?;
-        let deletes = page.entries.into_iter().map(|entry| Record {
-            key: Key::new(namespace.id().get(), entry.key),
-            fingerprint: None,
-            values: Vec::new(),
-            kind: None,
-            drops_rows: false,
-            lease: None,
-        });
-        let deletes: Vec<Record> = deletes.collect();
-        let bytes = deletes.iter().map(Record::bytes).sum();
-        tally.keys += deletes.len() as u64;
-        tally.bytes += bytes;
-        replicas.pace(bytes).await?;
-        Writer::new(replicas, namespace, 0).write(deletes).await?;
-        cursor = page.cursor;
-        if cursor.is_none() {
-            return Ok(tally);
-        }
-    }
 }

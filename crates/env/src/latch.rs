@@ -109,12 +109,6 @@ impl LatchedDisk {
         self.latch.trip(operation, path, why);
     }
 
-    /// The former name of [`LatchedDisk::mark_failed`].
-    #[deprecated(since = "0.3.0", note = "renamed to `mark_failed`")]
-    pub fn give_up(&self, operation: &'static str, path: &Path, why: &io::Error) {
-        self.mark_failed(operation, path, why);
-    }
-
     /// Returns the bytes that the file system reports as free but a quota withholds.
     #[must_use]
     pub fn withheld(&self) -> u64 {

@@ -208,13 +208,6 @@ impl Batch {
         self
     }
 
-    /// The former name of [`Batch::allow_on_full_disk`].
-    #[deprecated(since = "0.3.0", note = "renamed to `allow_on_full_disk`")]
-    #[must_use]
-    pub fn essential(self) -> Self {
-        self.allow_on_full_disk()
-    }
-
     /// Sets `key` to `value`.
     ///
     /// # Errors

@@ -282,15 +282,6 @@ impl Db {
         self.inner.store.finish(ticket)
     }
 
-    /// The former name of [`Db::wait_for`].
-    ///
-    /// # Errors
-    /// See [`Db::write`].
-    #[deprecated(since = "0.3.0", note = "renamed to `wait_for`")]
-    pub fn finish(&self, ticket: Ticket) -> Result<SeqNo> {
-        self.wait_for(ticket)
-    }
-
     /// Returns how long a caller of [`Db::submit`] should pause before its next write, or `None` if
     /// there is no backpressure. [`Db::write`] applies this delay itself.
     #[must_use]

@@ -52,7 +52,6 @@
 //! |---|---|
 //! | `db`, `options`, `error`, `statistics` | The public interface |
 //! | `key`, `batch`, `files` | Internal keys, the batch encoding, file names |
-//! | `compat` | Items kept for programs written against earlier releases |
 //! | `store` | The shared state of an open store |
 //! | `write` | Group commit, tickets, backpressure |
 //! | `ingest` | Tables that are written outside the log, and their place in the tree |
@@ -73,7 +72,6 @@ mod background;
 mod batch;
 mod cache;
 mod compaction;
-mod compat;
 mod cursor;
 mod damage;
 mod db;
@@ -112,9 +110,6 @@ pub use admin::repair::{DataLoss, KeyRange, RepairReport, repair};
 pub use admin::reset_clock::{CLOCK_LEAD_TOLERANCE, ClockReset, reset_clock};
 pub use admin::verify::{VerifyReport, verify};
 pub use batch::{Batch, KeyspaceId};
-pub use compat::Kind;
-#[allow(deprecated)]
-pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use damage::{CheckProgress, Damage};
 pub use db::{Backfill, BackfillRow, Backfilled, Db, Ingestion, Keyspace, Update};
@@ -144,10 +139,6 @@ pub use store::jobs::Job;
 pub use store::rotation::{EncryptionStatus, RewriteProgress};
 pub use time::clock::StoreClock;
 pub use write::ticket::Ticket;
-
-// The names of these types before 0.3.0.
-pub use admin::repair::DataLoss as Loss;
-pub use read::ValueEntry as Found;
 
 /// Injected bugs, which check that the engine's tests detect real defects. For tests only.
 #[cfg(feature = "plant")]

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Fetch, ReadTier};
 use ringwood_protocol::quorum::Level;
@@ -50,6 +49,11 @@ impl Node {
             return self.get(consistency, namespace, key);
         }
         let namespace = request.namespace();
+        if let Err(error) = namespace.check_writable()
+            && request.is_write()
+        {
+            return Execution::Reply(Err(error));
+        }
         if let Err(error) = admit(&self.shared, namespace, request.cost()) {
             return Execution::Reply(Err(error));
         }
@@ -226,7 +230,6 @@ impl Node {
         if !self.placement().is_known() {
             return Err(NodeError::NoView);
         }
-        self.require(Feature::ChangeReads)?;
         Ok(Execution::ReplicatedChanges(Box::new(PreparedChanges {
             node: self.clone(),
             namespace: Arc::clone(namespace),
@@ -238,11 +241,9 @@ impl Node {
     /// Replaces this node's hold on the deletes of eventual namespaces. `None` releases it. Never waits.
     ///
     /// Call this on every node, before the first position that needs the hold is read. The hold survives
-    /// a restart. It has no effect until all members support [`Node::read_changes`].
+    /// a restart.
     pub fn hold_changes(&self, hold: Option<ChangeHold>) {
-        if self.supports(Feature::ChangeReads) {
-            self.shared.store.retention.set_hold(hold);
-        }
+        self.shared.store.retention.set_hold(hold);
     }
 
     /// Validates writes to multi-value keys without applying them.

@@ -53,6 +53,7 @@ pub mod offline;
 pub mod replication;
 pub mod request;
 mod scan;
+mod standby;
 mod storage;
 mod strong;
 mod validate;
@@ -63,15 +64,12 @@ pub mod plant {
     pub use crate::injected_bugs::{Plant, plant};
 }
 
-mod deprecated;
-
 pub use bootstrap_state::BootstrapState;
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
 pub use cursor::CursorError;
-pub use deprecated::*;
 pub use dispatch::{Blocking, Execution};
-pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
+pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure, RoleRefusal};
 pub use healing::{Healer, Notice, Witnesses, rebuild_obstacle};
 pub use identity::Identity;
 pub use identity::admitted_peers::AdmittedPeers;
@@ -83,7 +81,7 @@ pub use metadata::{
 pub use namespace::{
     ConflictPolicy, Creator, DefaultLevel, EtcdRevisions, FieldAccess, FieldChange, FieldKind,
     FieldScope, Mode, Namespace, Partitioning, Policy, PolicyChange, PolicyField, RevisionMap,
-    TTL_SECONDS_MAX, Weakening,
+    StoredRole, TTL_SECONDS_MAX, Weakening,
 };
 pub use node::Node;
 pub use node::healing_state::{DamageReport, HealingStage};
@@ -91,6 +89,7 @@ pub use node::hot_cache::CacheMiss;
 pub use node::key_indexer::KeyIndexer;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
+pub use node::open::boots::{BootPoint, DataOrigin};
 pub use node::placement::PlacementView;
 pub use node::replica_latency::LatencySample;
 pub use node::seal::SealRequest;
@@ -99,11 +98,13 @@ pub use node::staging::{StagedNamespace, StagingRequest};
 pub use node::statistics::NodeStatistics;
 pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
-pub use node::trash::TrashSpace;
+pub use node::trash::{Swap, TrashSpace};
+pub use node::upgrade::peers_of_old_member;
 pub use request::changes;
 pub use ringwood_control::protections::{Protection, Protections};
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
+pub use standby::{ReplicaFence, StopTimers, TermReport, TermRequest};
 pub use storage::ReplicaAcks;
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;

@@ -64,7 +64,6 @@ pub(crate) use lww::{MintItem, StoreItem};
 pub use maintenance::SizeSample;
 pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
-pub(crate) use purge::ExpiredValues;
 pub use purge::{PurgeProgress, StableClocks};
 pub(crate) use replica_write::{EncodeStore, Rejection, ReplicatedVersion, StoreOutcome};
 pub(crate) use seen_clock::OpenLoads;

@@ -37,8 +37,6 @@ use crate::view::View;
 /// The reason why a sloppy write failed although it needs no replica in principle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OwnerlessFailure {
-    /// The namespace keeps siblings, counters or sets, and some member runs an earlier release.
-    Siblings,
     /// The write depends on the stored versions of a multi-value key.
     NeedsVersions,
     /// The write is an increment with an id or an actor.
@@ -49,8 +47,6 @@ pub enum OwnerlessFailure {
     InDoubt,
     /// The partition has a single replica, which keeps no tombstones.
     SoleReplica,
-    /// Some member runs an earlier release, or the members have not all responded yet.
-    NotEnabled,
     /// Too few nodes stored the intent.
     TooFewHolders {
         /// The number of nodes that the write level requires.
@@ -64,18 +60,20 @@ impl fmt::Display for OwnerlessFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("no replica accepted the write, and ")?;
         match self {
-            Self::Siblings => f.write_str(
-                "other nodes can hold only last-write-wins writes until every member runs version 0.15.0 or later",
+            Self::NeedsVersions => {
+                f.write_str("other nodes cannot hold a write that depends on the stored value")
+            }
+            Self::NeedsActor => {
+                f.write_str("other nodes cannot hold an increment that has an id or an actor")
+            }
+            Self::ContextTooLong => {
+                f.write_str("its context covers too many writes that were made without a replica")
+            }
+            Self::InDoubt => f.write_str(
+                "other nodes cannot hold it, because a silent replica may have applied it",
             ),
-            Self::NeedsVersions => f.write_str("other nodes cannot hold a write that depends on the stored value"),
-            Self::NeedsActor => f.write_str("other nodes cannot hold an increment that has an id or an actor"),
-            Self::ContextTooLong => f.write_str("its context covers too many writes that were made without a replica"),
-            Self::InDoubt => f.write_str("other nodes cannot hold it, because a silent replica may have applied it"),
             Self::SoleReplica => f.write_str(
                 "other nodes cannot hold writes for a partition with one replica in their region",
-            ),
-            Self::NotEnabled => f.write_str(
-                "other nodes cannot hold it until every member runs version 0.5.0 or later",
             ),
             Self::TooFewHolders { needed, stored } => {
                 write!(f, "only {stored} of the {needed} required nodes stored it")

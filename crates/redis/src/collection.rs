@@ -101,7 +101,7 @@ pub struct Collection<R> {
     expired: Expired,
 }
 
-/// Returns whether the `head` of a key with `kind` has the format that releases before 0.17.0 cannot read.
+/// Returns whether the `head` of a key with `kind` records the order of its members and the expiry of its fields.
 #[must_use]
 pub fn is_annotated(kind: Kind, head: &[u8]) -> bool {
     matches!(Shape::of(kind), Some(Shape::Hash | Shape::Set))
@@ -114,6 +114,11 @@ pub fn has_expiring_fields(kind: Kind, head: &Bytes) -> bool {
     kind == Shape::Hash.kind()
         && Collection::open(Shape::Hash, head, rows::NoRows)
             .is_ok_and(|hash| hash.has_expiring_fields())
+}
+
+/// Returns whether `head` is well-formed. The rows to which it refers are checked when they are read.
+pub(crate) fn is_valid_head(shape: Shape, head: &Bytes) -> bool {
+    Collection::open(shape, head, rows::NoRows).is_ok()
 }
 
 impl Shape {

@@ -14,10 +14,7 @@ pub(crate) struct ElementLimits {
 
 impl ElementLimits {
     pub(crate) fn of(store: &dyn Store) -> Self {
-        let len_max = match store.has_long_elements() {
-            true => store.value_len_max().max(store.string_len_max()),
-            false => store.value_len_max(),
-        };
+        let len_max = store.value_len_max().max(store.string_len_max());
         Self { len_max }
     }
 

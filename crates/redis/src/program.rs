@@ -6,8 +6,8 @@
 //! part 1...  the arguments of all commands
 //! ```
 //!
-//! Only format 2 has the room: the bytes that the sender has reserved for the replies. It needs peer
-//! protocol 11. The room and the numbers of arguments are varints.
+//! Only format 2 has the room: the bytes that the sender has reserved for the replies. The room
+//! and the numbers of arguments are varints.
 //!
 //! The arguments are separate parts, so packing copies no value. The output has one part for each
 //! command that ran: its reply, encoded for the protocol. One further part may hold
@@ -60,8 +60,6 @@ pub fn pack<'a>(
 
 /// Like [`pack`], for replies of at most `room` bytes. A pipeline stops before the reply that does not
 /// fit. If that is the first one, or in a transaction, the program fails with `Limit::ReplyRoom`.
-///
-/// A `room` other than [`OUTPUT_LEN_MAX`] needs a leader with peer protocol 11.
 pub fn pack_within<'a>(
     shard: ShardId,
     commands: impl IntoIterator<Item = &'a Command, IntoIter: Clone>,
@@ -89,7 +87,7 @@ pub fn pack_within<'a>(
     program
 }
 
-/// Makes a packed program return its keyspace events. This needs a leader with peer protocol 12.
+/// Makes a packed program return its keyspace events.
 pub fn report_events(program: &mut Program) {
     let mut header = Vec::from(&program.code[0][..]);
     header[1] |= REPORTS_EVENTS;

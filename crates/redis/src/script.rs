@@ -5,8 +5,8 @@
 //! no tokens. A command whose script is unknown stays unbound, and the leader answers it with an error.
 //!
 //! ```text
-//! argument 0    `|` | the encoded binding | the rule for `FLUSHDB` and the realm, from peer protocol 15 on
-//!               | the tracked calls, if there are any, from peer protocol 17 on
+//! argument 0    `|` | the encoded binding | the rule for `FLUSHDB` and the realm
+//!               | the tracked calls, if there are any
 //! argument 1    the source, or nothing if the program [has it already](omit_repeated_sources)
 //! the rest      unchanged: the number of keys, the keys and the arguments
 //! ```
@@ -62,11 +62,11 @@ pub struct Caller {
     pub is_audited: bool,
     /// The limits on the client's node.
     pub limits: Limits,
-    /// The rule for `FLUSHDB`, or `None` while a member may be unable to decode it.
-    pub flush: Option<Flush>,
-    /// The namespace and the channels of the client. It is sent only together with `flush`.
+    /// The rule for `FLUSHDB`.
+    pub flush: Flush,
+    /// The namespace and the channels of the client.
     pub realm: Option<Realm>,
-    /// The calls that client tracking needs in a [`Trail`]. It is sent only together with `flush`.
+    /// The calls that client tracking needs in a [`Trail`].
     pub tracked: Option<Tracked>,
 }
 
@@ -122,38 +122,41 @@ impl Encoded for Binding {
         self.digest.write(to);
         self.function.write(to);
         self.is_read_only_command.write(to);
-        if let Some(flush) = self.caller.flush {
-            flush.write(to);
-            self.caller.realm.write(to);
-            if let Some(tracked) = self.caller.tracked {
-                tracked.write(to);
-            }
+        self.caller.flush.write(to);
+        self.caller.realm.write(to);
+        if let Some(tracked) = self.caller.tracked {
+            tracked.write(to);
         }
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
-        let mut binding = Self {
-            caller: Caller {
-                prefix: Encoded::read(from)?,
-                is_resp3: Encoded::read(from)?,
-                is_audited: Encoded::read(from)?,
-                limits: Encoded::read(from)?,
-                flush: None,
-                realm: None,
-                tracked: None,
-            },
-            digest: Encoded::read(from)?,
-            function: Encoded::read(from)?,
-            is_read_only_command: Encoded::read(from)?,
+        let prefix = Encoded::read(from)?;
+        let is_resp3 = Encoded::read(from)?;
+        let is_audited = Encoded::read(from)?;
+        let limits = Encoded::read(from)?;
+        let digest = Encoded::read(from)?;
+        let function = Encoded::read(from)?;
+        let is_read_only_command = Encoded::read(from)?;
+        let flush = Flush::read(from)?;
+        let realm = Encoded::read(from)?;
+        let tracked = match from.is_empty() {
+            true => None,
+            false => Some(Tracked::read(from)?),
         };
-        if !from.is_empty() {
-            binding.caller.flush = Some(Flush::read(from)?);
-            binding.caller.realm = Encoded::read(from)?;
-        }
-        if !from.is_empty() {
-            binding.caller.tracked = Some(Tracked::read(from)?);
-        }
-        Some(binding)
+        Some(Self {
+            caller: Caller {
+                prefix,
+                is_resp3,
+                is_audited,
+                limits,
+                flush,
+                realm,
+                tracked,
+            },
+            digest,
+            function,
+            is_read_only_command,
+        })
     }
 }
 

@@ -23,9 +23,6 @@ mod http;
 mod net;
 mod resp;
 
-mod deprecated;
-
-pub use deprecated::*;
 pub use http::limits::Limits;
 pub use http::request::style::ApiStyle;
 pub use http::request::tokens::Tokens;

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_backup::ledger::{Job, Ledger, Work};
+use ringwood_backup::ledger::{Job, Ledger};
 use ringwood_control::topology::{Command, Refused};
 use ringwood_node::{Cluster, NodeError, StagingRequest};
-use ringwood_types::{Epoch, NamespaceId};
+use ringwood_types::Epoch;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
@@ -72,24 +72,6 @@ impl LedgerRegister {
             Ok(known) => known.ledger.running().is_some_and(is_backup),
             Err(_) => true,
         }
-    }
-
-    /// Returns whether the running or a recent restore has dropped `namespace` to create one of the same
-    /// name. Only a cluster that has no hidden namespaces yet restores in this way.
-    pub(crate) async fn replaces(&self, namespace: NamespaceId) -> bool {
-        let replaces = |job: &Job| match &job.work {
-            // A restore can end before it has touched its targets.
-            Work::Restore(restore) if restore.staging.is_none() => {
-                restore.targets.iter().any(|target| {
-                    target.replaces == Some(namespace.get())
-                        && (target.id.is_some() || job.ending.is_none())
-                })
-            }
-            _ => false,
-        };
-        self.read()
-            .await
-            .is_ok_and(|known| known.ledger.jobs().any(replaces))
     }
 
     /// Makes prunes keep the last backup, before an operator accepts a loss of data.

@@ -36,12 +36,8 @@ pub use strong::{Collected, ListPool, Lists};
 pub use strong::{
     CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, EtcdWatches, KeyState,
     LOCK_WAIT_MAX, LeaseState, LeaseTarget, PastMoment, PastPage, PastTime, REVERT_KEYS_MAX, Ran,
-    ReadOptions, Requirement, Reversal, Revert, RevertStep, Strong, StrongBatch, StrongWrite,
-    Versions, Watch, WatchMessage, WatchStart, WatchStep, Watched, collection_type,
-    record_from_json, record_to_json,
+    ReadOptions, Requirement, Reversal, Revert, RevertStep, RowPosition, RowRange, RowsPage,
+    Strong, StrongBatch, StrongWrite, Versions, Watch, WatchMessage, WatchStart, WatchStep,
+    Watched, collection_type, stored_kind, type_of_kind,
 };
 pub(crate) use strong::{EtcdState, EtcdStore, outcome_of};
-
-/// The former name of [`DownloadPiece`].
-#[deprecated(since = "0.19.0", note = "renamed to `DownloadPiece`")]
-pub type Piece = DownloadPiece;

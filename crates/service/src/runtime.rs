@@ -37,6 +37,6 @@ pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig, Rebuild};
 pub(crate) use pubsub::{Hub, Mailbox};
-pub(crate) use redis_listener::{RedisListener, RedisRequest, RolesRequest, RosterRequest};
+pub(crate) use redis_listener::{RedisListener, RedisRequest, RolesRequest};
 pub use replication::ReplicationDriver;
 pub use strong::StrongRuntime;

@@ -279,11 +279,7 @@ impl Service {
     /// `OTHER_KIND` if the namespace is eventual.
     pub fn strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<GuardedStrong<'a>> {
         let strong = Strong::new(&self.backend, &self.waiters, namespace)?;
-        Ok(GuardedStrong::new(
-            self.gate.guard(strong),
-            namespace,
-            &self.backups,
-        ))
+        Ok(GuardedStrong::new(self.gate.guard(strong), namespace))
     }
 
     /// Returns the namespace of an etcd client: that of its scope, or else [`ETCD_NAMESPACE`](crate::ETCD_NAMESPACE),
@@ -404,6 +400,13 @@ impl Service {
     #[must_use]
     pub fn namespaces(&self) -> Guarded<'_, Namespaces<'_>> {
         self.gate.guard(Namespaces::new(&self.backend))
+    }
+
+    /// Returns the operations on the stored positions of feeders.
+    #[must_use]
+    pub fn positions(&self) -> Guarded<'_, crate::admin::Positions<'_>> {
+        let backend = &self.backend;
+        self.gate.guard(crate::admin::Positions { backend })
     }
 
     /// Returns the operations on the homes of strong namespaces.

@@ -27,7 +27,6 @@ use std::time::{Duration, SystemTime};
 
 use ringwood_api::error::Code;
 use ringwood_api::json::RequestTrace;
-use ringwood_control::topology::Feature;
 use ringwood_node::Node;
 use tokio::time::Instant;
 
@@ -224,12 +223,7 @@ impl Tracer {
 
     /// Returns this node's part of the cluster's slow log.
     pub fn report(&self, request: SlowLogRequest, disk: &DiskMonitor) -> SlowLogReport {
-        let mut entries = self.log.newest(request, |_| true);
-        if !self.node.supports(Feature::SlowLogClients) {
-            entries
-                .iter_mut()
-                .for_each(|entry| entry.sender = Sender::default());
-        }
+        let entries = self.log.newest(request, |_| true);
         SlowLogReport {
             now: micros(self.started.elapsed()),
             entries,

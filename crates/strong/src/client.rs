@@ -42,10 +42,6 @@ pub use layout::Layout;
 pub use request::{LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest};
 pub use streams::{Delivery, WatchStreams};
 
-/// The former name of [`WatchStreams`].
-#[deprecated(since = "0.19.0", note = "renamed to `WatchStreams`")]
-pub type Feed = WatchStreams;
-
 /// A request to one shard. A client has at most one unanswered call to each shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
@@ -82,8 +78,7 @@ struct Movable {
 
 impl Client {
     /// Validates `request` and adds its first calls, at least one, to `calls`. A watch or a lock
-    /// stops waiting shortly before `deadline`. `has_queues` states whether every member of the
-    /// cluster supports wait queues.
+    /// stops waiting shortly before `deadline`.
     ///
     /// # Errors
     /// The reason why the request is invalid. No call is added.
@@ -92,14 +87,13 @@ impl Client {
         layout: &Layout,
         request: Request,
         deadline: Time,
-        has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         if let Request::Transact(transaction) = &request {
             rules::check(transaction, &layout.sharding)?;
         }
         let home = layout.home_of(&request);
-        let client = Self::start_at(home, now, layout, request, deadline, has_queues, calls)?;
+        let client = Self::start_at(home, now, layout, request, deadline, calls)?;
         Ok(client.movable(layout, calls))
     }
 
@@ -169,7 +163,6 @@ impl Client {
         layout: &Layout,
         request: Request,
         deadline: Time,
-        has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         let sharding = &layout.sharding;
@@ -192,7 +185,6 @@ impl Client {
                 forward(ShardRequest::ReadPinned { read, revision })
             }
             Request::Snapshot { revision, read, .. } => forward(match read {
-                // Every release understands this form.
                 PinnedRead::Keys { scan } => ShardRequest::ScanPinned { scan, revision },
                 read => ShardRequest::ReadPinned { read, revision },
             }),
@@ -228,7 +220,7 @@ impl Client {
                 State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
             }
             Request::Lock(lock) => State::Lock(Box::new(LockWait::start(
-                now, layout, lock, deadline, has_queues, calls,
+                now, layout, lock, deadline, calls,
             )?)),
         };
         Ok(Self(state))
@@ -250,15 +242,9 @@ impl Client {
         match &mut self.0 {
             State::Forward => Some(result.and_then(forwarded)),
             State::Movable(movable) if matches!(result, Err(Error::Moved)) => {
-                // Such a request never waits, so it needs neither the deadline nor the queues.
-                let planned = Self::start(
-                    now,
-                    &movable.layout,
-                    movable.request.clone(),
-                    now,
-                    false,
-                    calls,
-                );
+                // Such a request never waits, so it needs no deadline.
+                let planned =
+                    Self::start(now, &movable.layout, movable.request.clone(), now, calls);
                 planned.map(|client| *self = client).err().map(Err)
             }
             State::Movable(movable) => {

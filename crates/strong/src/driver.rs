@@ -58,7 +58,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-use ringwood_control::topology::Feature;
 use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
 use ringwood_types::{NamespaceId, NodeId};
@@ -110,8 +109,6 @@ pub struct Driver {
     /// The mail of the next turn.
     inbox: Vec<Mail>,
     outbox: Outbox,
-    /// Whether every node understands envelopes and reports its write latency.
-    handles_partial_failures: bool,
     balancer: Balancer,
     /// The id of the latest attempt or forwarded request.
     last_request: RequestId,
@@ -173,7 +170,6 @@ impl Driver {
             writer: BatchWriter::new(),
             inbox: Vec::new(),
             outbox: Outbox::default(),
-            handles_partial_failures: false,
             balancer: Balancer::default(),
             last_request: match is_planted(Plant::LanesShareRequestIds) {
                 true => 0,
@@ -225,7 +221,6 @@ impl Driver {
     /// requests, until a later call succeeds.
     pub fn configure(&mut self, now: Now, configuration: &Configuration) -> Result<(), Error> {
         self.begin(now);
-        self.clients.has_queues = configuration.protocol >= Feature::WaitQueues.protocol();
         let groups = &configuration.view.groups;
         let before = self.routes.groups().into_iter().flat_map(|all| all.iter());
         let dropped = before.filter(|group| groups.home_of(group.id.namespace).is_none());
@@ -254,9 +249,7 @@ impl Driver {
         links.is_configured = true;
         links.set_maintenance(configuration.is_in_maintenance);
         links.peers.set_sharing(&sharing);
-        self.handles_partial_failures =
-            configuration.protocol >= Feature::PartialFailures.protocol();
-        if self.handles_partial_failures && !is_planted(Plant::CutLinkNotBypassed) {
+        if !is_planted(Plant::CutLinkNotBypassed) {
             (links.detours).configure(&configuration.nodes, &configuration.regions);
         }
         let lost = links.peers.lost();

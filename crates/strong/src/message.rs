@@ -158,7 +158,7 @@ pub(crate) enum Item {
     },
     /// The duration of the longest of the sender's recent batches. A fast node sends none.
     WriteLatency { millis: u64 },
-    /// A piece of a request or a response that is too large for a frame. It needs peer protocol 12.
+    /// A piece of a request or a response that is too large for a frame.
     Piece { piece: TransferPiece },
     /// The bytes that the sender has `received` of the transfer `number`, or `None` if it wants no more.
     Receipt {

@@ -26,7 +26,7 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::encoded_fields;
 
 use crate::cache::{Candidate, Census, Query};
-use crate::model::{Error, KeyRange, Kind, Limit, Record};
+use crate::model::{Error, KeyRange, Kind, Limit, Record, RowPage, RowSummary};
 
 pub use memory::MemoryStore;
 #[cfg(test)]
@@ -114,20 +114,10 @@ pub trait Store {
         0
     }
 
-    /// Returns whether an element of a collection may be as large as a string, and take several rows.
-    fn has_long_elements(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a string within the limit for plain values may be chunked. See
-    /// [`Program::may_join`](crate::model::Program::may_join).
+    /// Returns whether a string within the limit for plain values may be chunked, as a
+    /// [joined](crate::model::Chunked::is_joined) string.
     fn may_join(&self) -> bool {
         false
-    }
-
-    /// See [`Program::annotates_heads`](crate::model::Program::annotates_heads).
-    fn annotates_heads(&self) -> bool {
-        true
     }
 
     /// Returns whether `key` may become a chunked string. That would drop a lease or a media type.
@@ -170,6 +160,33 @@ pub trait Store {
     /// Sets the element `row` of the collection `key`, or deletes it if `value` is `None`. This counts
     /// as a write of the key. It is refused unless the key is a collection.
     fn set_element(&mut self, key: &Bytes, row: &[u8], value: Option<Bytes>) -> Result<(), Halt>;
+
+    /// Returns the size and the checksum of the elements of `key`, or `None` if it is no collection.
+    /// Only the store of a shard has this and the next three methods.
+    fn row_summary(&mut self, _key: &Bytes) -> Result<Option<RowSummary>, Halt> {
+        Err(no_patches())
+    }
+
+    /// Reads about `len_max` bytes of the elements of `key` that follow the row `after`. Unlike all other
+    /// reads, it ignores the program's own writes of elements.
+    fn stored_rows(
+        &mut self,
+        _key: &Bytes,
+        _after: Option<&[u8]>,
+        _len_max: usize,
+    ) -> Result<RowPage, Halt> {
+        Err(no_patches())
+    }
+
+    /// Gives the collection `key` the checksum of the collection from which all its rows were copied.
+    fn adopt_checksum(&mut self, _key: &Bytes, _checksum: u64) -> Result<(), Halt> {
+        Err(no_patches())
+    }
+
+    /// Returns the hidden key under which a replacement of `key` is built, and lets this program create it.
+    fn scratch_key(&mut self, _key: &Bytes) -> Result<Bytes, Halt> {
+        Err(no_patches())
+    }
 
     /// Calls `visit` for the keys in `range`, in ascending order, until it breaks.
     ///
@@ -345,6 +362,10 @@ impl From<ringwood_lsm::Error> for Halt {
             error => Self::Failed(storage_error(&error)),
         }
     }
+}
+
+fn no_patches() -> Halt {
+    Error::invalid("this store cannot copy collections").into()
 }
 
 fn storage_error(error: &ringwood_lsm::Error) -> Error {

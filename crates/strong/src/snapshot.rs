@@ -27,7 +27,7 @@ pub(crate) use chunk::{Chunk, Content};
 pub(crate) use load::Load;
 pub(crate) use piece::SnapshotPiece;
 pub(crate) use receive::Incoming;
-pub(crate) use send::{ChunkOptions, ChunkRead, Cursor, Outgoing, Step};
+pub(crate) use send::{ChunkRead, Cursor, Outgoing, Step};
 
 /// Either side abandons a transfer whose other side has been silent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);

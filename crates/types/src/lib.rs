@@ -34,13 +34,11 @@ pub mod sort;
 pub mod time;
 pub mod version;
 
-mod deprecated;
 mod number;
 
 pub use bytes::hexadecimal;
 pub use clock::DotSet;
 pub use context::{Context, ContextError, ContextToken};
-pub use deprecated::*;
 pub use dot::{Dot, Incarnation};
 pub use hlc::{Hlc, HybridClock, SkewTooLarge};
 pub use id::{ClusterId, Epoch, NamespaceId, NodeId, PartitionId};

@@ -22,9 +22,6 @@ pub mod kind;
 pub mod packed;
 pub mod version;
 
-mod deprecated;
-
-pub use deprecated::*;
 pub use encoded::{Encoded, Malformed};
 pub use kind::{Kind, RpcRequest};
 pub use ringwood_types::bytes::{Reader, Writer};

@@ -115,6 +115,11 @@ fn pause_for_old_tasks(ledger: &Ledger, job: &Job, is_taken_over: bool, now: u64
     (2 * LEASE).saturating_sub(Duration::from_millis(since))
 }
 
+/// The cause with which a stored job ends if it [loads visible namespaces](Job::loads_visible_namespaces).
+const CANNOT_CONTINUE: &str = "an earlier release began this restore without hidden namespaces, and this \
+                               release cannot continue it. The namespaces may lack keys; restore the \
+                               backup again with `--overwrite`";
+
 /// The current phase of the running job.
 struct PhaseRunner<'a> {
     runtime: &'a BackupRuntime,
@@ -126,6 +131,9 @@ struct PhaseRunner<'a> {
 impl PhaseRunner<'_> {
     /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
     async fn run(&self) -> Result<Job, String> {
+        if self.job.loads_visible_namespaces() {
+            return Err(CANNOT_CONTINUE.to_owned());
+        }
         match self.job.phase {
             Phase::Load if self.job.restore().is_some_and(Restore::holds_both_versions) => {
                 tokio::select! {
@@ -139,7 +147,8 @@ impl PhaseRunner<'_> {
                     error = client_writes::first(&self.runtime.backend, &self.runtime.ledger, self.job) => Err(error.to_string()),
                 }
             }
-            Phase::Upload | Phase::Clear | Phase::Load => self.dispatch().await,
+            Phase::Upload | Phase::Load => self.dispatch().await,
+            Phase::Clear => Err(CANNOT_CONTINUE.to_owned()),
             Phase::Verify => self.verify().await,
             Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
                 let began = Instant::now();
@@ -444,7 +453,7 @@ impl PhaseRunner<'_> {
     /// read the backup, all partitions are alike.
     fn reads_locally(&self, node: NodeId, partition: PartitionId) -> bool {
         let view = self.runtime.backend.node.view();
-        let view = view.filter(|_| matches!(self.job.phase, Phase::Upload | Phase::Clear));
+        let view = view.filter(|_| self.job.phase == Phase::Upload);
         view.is_none_or(|view| view.replicas(partition).contains(node))
     }
 

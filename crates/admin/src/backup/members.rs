@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ringwood_api::error::Code;
 use ringwood_backup::{BackupId, PointState, Report, Request};
-use ringwood_control::topology::{BASELINE_PROTOCOL, Feature};
+use ringwood_control::topology::Feature;
 use ringwood_node::Cluster;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::swim::State;
@@ -109,11 +109,6 @@ impl Members<'_> {
     ///
     /// A node that does not respond and has the wrong keys fails the job at its first task.
     pub(super) async fn check_key(self, key: Option<&str>) -> Result<()> {
-        let node = &self.0.backend.node;
-        if key.is_none() && !node.supports(Feature::EncryptedBackups) {
-            return Ok(());
-        }
-        node.require(Feature::EncryptedBackups)?;
         let key = key.map(str::to_owned);
         self.check_others(&Request::CheckKey { key }).await
     }
@@ -159,20 +154,15 @@ impl Members<'_> {
 
     /// Checks that the other nodes can use a target, and see the plan of `backup` in it.
     ///
-    /// A node that does not respond is left out of the job. Before the cluster's first job, however,
-    /// every active member must respond, because a release up to 0.3.0 cannot read the ledger. A
-    /// recorded protocol version proves that no member runs such a release.
+    /// A node that does not respond is left out of the job.
     pub(super) async fn probe(self, url: &TargetUrl, backup: Option<&BackupId>) -> Result<()> {
         let Some(view) = self.0.backend.node.view() else {
             return Ok(());
         };
-        let must_check_all =
-            view.protocol() == BASELINE_PROTOCOL && self.0.ledger.read().await?.revision == 0;
         let healthy = self.healthy().await;
         let active = view.nodes().iter().filter(|node| node.state.is_active());
         let nodes = active.map(|node| node.id);
-        let nodes =
-            nodes.filter(|node| *node != self.me() && (must_check_all || healthy.contains(node)));
+        let nodes = nodes.filter(|node| *node != self.me() && healthy.contains(node));
         let probes = nodes.map(|node| async move {
             let probe = Request::Probe {
                 url: url.to_string(),
@@ -190,17 +180,6 @@ impl Members<'_> {
                     is_transient: true,
                 }) => (Code::BackupTargetUnavailable, cause),
                 Ok(Report::Failed { cause, .. }) => (Code::BackupTargetRefused, cause),
-                Err(Failure::Refused) => {
-                    let cause = "its version has no cluster backup; upgrade all nodes first";
-                    (Code::UpgradeRequired, cause.to_owned())
-                }
-                Err(failure) if must_check_all => {
-                    let cause = format!(
-                        "{failure}. The first backup job of a cluster must check the version of \
-                         every member; start the node or remove it"
-                    );
-                    (Code::NodeFailed, cause)
-                }
                 Ok(_) | Err(_) => continue,
             };
             return Err(ServiceError::new(code, self.attribute(node, cause)));

@@ -4,8 +4,7 @@
 //! exceed them. They are applied after the last key.
 //!
 //! `plan` checks a request, and `settings` compares the settings of the backup with the current ones. A
-//! restore builds hidden namespaces and switches to them (`staging`). It writes to visible namespaces only
-//! if it runs in place during an upgrade, or resumes a restore whose keys are visible already.
+//! restore builds hidden namespaces and switches to them (`staging`). It writes no key to a visible namespace.
 
 mod plan;
 mod settings;
@@ -16,8 +15,8 @@ use std::sync::Arc;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Phase, Restore, RestoreTarget};
 use ringwood_backup::{ClusterTag, Manifest, NamespaceEntry, Plan};
-use ringwood_control::topology::{Boundary, Generation, Home};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange};
+use ringwood_control::topology::{Boundary, Home};
+use ringwood_node::{Namespace, NodeError, Policy, PolicyChange};
 use ringwood_service::admin::{Namespaces, SCRIPTS_NAMESPACE};
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::{Backend, Guard};
@@ -55,10 +54,8 @@ impl<'a> RestoredNamespaces<'a> {
             ledger,
             job,
         };
-        match job.phase {
-            Phase::Prepare if restore.staging.is_some() => staging.create(restore).await?,
-            Phase::Prepare if !restore.resumes_after_load() => self.prepare(restore).await?,
-            _ => {}
+        if job.phase == Phase::Prepare && restore.staging.is_some() {
+            staging.create(restore).await?;
         }
         if restore.switch_phase() == Some(job.phase) {
             staging.switch(restore).await?;
@@ -67,52 +64,6 @@ impl<'a> RestoredNamespaces<'a> {
             Phase::Finish => self.finish(ledger, restore).await,
             _ => Ok(()),
         }
-    }
-
-    /// Creates the missing namespaces, and records their ids. In a cluster that has no hidden namespaces
-    /// yet, it first drops the namespaces that are replaced.
-    async fn prepare(&self, restore: &mut Restore) -> Result<()> {
-        let admin = Namespaces::new(self.backend);
-        for target in &mut restore.targets {
-            let name = &target.name;
-            let policy = self.initial_policy(target, restore.with_settings)?;
-            // The id tells the replaced namespace from the one that an earlier attempt created.
-            if self
-                .existing(name)?
-                .is_some_and(|one| Some(one.id().get()) == target.replaces)
-            {
-                admin.remove(&job_context(), name, true).await?;
-            }
-            let generation = target.generation.map_or(Generation::FIRST, Generation::new);
-            match self.existing(name)? {
-                None => {
-                    let home = self.home(target, &policy).await?;
-                    (admin.add(&job_context(), name.clone(), policy, generation, home)).await?;
-                }
-                Some(one) if self.precedes(&one, generation) => {
-                    return Err(created_meanwhile(name));
-                }
-                Some(one) if is_same_kind(one.policy(), &policy) => {
-                    self.apply(&one, policy).await?
-                }
-                Some(_) => return Err(other_kind(name)),
-            }
-            // A resumed restore keeps its ids, so that it fails if a namespace was dropped.
-            let id = self.backend.node.namespace(name)?.id().get();
-            target.id.get_or_insert(id);
-        }
-        for target in &restore.targets {
-            let namespace = self.backend.node.namespace(&target.name)?;
-            self.divide(target, &namespace).await;
-        }
-        if restore.resumes.is_some() {
-            let names = Vec::from_iter(restore.targets.iter().map(|one| &*one.name));
-            self.begin_overwrite(&names).done();
-        }
-        if restore.clears.is_some() {
-            self.begin_overwrite(&[DEFAULT_NAMESPACE]).done();
-        }
-        Ok(())
     }
 
     fn begin_overwrite(&self, names: &[&str]) -> Guard<'a> {
@@ -161,14 +112,6 @@ impl<'a> RestoredNamespaces<'a> {
                 Ok(None)
             }
         }
-    }
-
-    /// Returns whether a namespace has a shard of an earlier generation than `generation`. Keys that
-    /// were restored into that shard could get revisions that clients have seen before.
-    fn precedes(&self, namespace: &Namespace, generation: Generation) -> bool {
-        self.backend.node.groups().is_some_and(|view| {
-            (view.groups.of(namespace.id())).any(|group| group.generation < generation)
-        })
     }
 
     /// Applies the complete policies, and the cluster settings if the restore includes them.
@@ -294,14 +237,6 @@ impl<'a> RestoredNamespaces<'a> {
 /// Returns whether two policies agree in the fields that are fixed at creation.
 fn is_same_kind(one: &Policy, other: &Policy) -> bool {
     (one.mode, one.conflicts, one.routing) == (other.mode, other.conflicts, other.routing)
-}
-
-fn created_meanwhile(name: &str) -> ServiceError {
-    let detail = format!(
-        "a client created the strong namespace {name:?} after the restore had started, so no keys \
-         were restored; stop that client, and restore again with `--overwrite`"
-    );
-    ServiceError::new(Code::NamespaceNotEmpty, detail)
 }
 
 fn other_kind(name: &str) -> ServiceError {

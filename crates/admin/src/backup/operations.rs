@@ -15,7 +15,6 @@ use ringwood_backup::ledger::{self, Base, Job, Ledger, Schedule, Work};
 use ringwood_backup::{
     BackupId, ClusterTag, Error, Manifest, Origin, Plan, Retention, catalog, points, without_keys,
 };
-use ringwood_control::topology::Feature;
 use ringwood_service::auth::Role;
 use ringwood_service::telemetry::Page;
 use ringwood_service::{RequestContext, Result, ServiceError};
@@ -27,8 +26,6 @@ use super::{BackupRuntime, keys, new_backup_id, open_target, report};
 /// The default throttle of each node, in bytes of keys and values per second. It leaves the pace to the
 /// scheduler.
 pub const DEFAULT_RATE: u64 = ringwood_node::UNLIMITED_RATE;
-/// The default while a member may run a release whose jobs do not give way to short requests.
-const RATE_DURING_UPGRADE: u64 = 20 << 20;
 /// The lowest throttle. One large value must not take so long that a job looks stalled.
 const RATE_MIN: u64 = 64 << 10;
 /// The limit on periods and ages, in seconds: ten years.
@@ -141,7 +138,7 @@ impl<'a> Backups<'a> {
         _context: &RequestContext<'_>,
         body: &BackupBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
         self.check_idle().await?;
         let start = |ledger: &mut Ledger, plan: &Plan| {
             let work = Work::Backup {
@@ -172,7 +169,7 @@ impl<'a> Backups<'a> {
         _context: &RequestContext<'_>,
         body: &VerifyBackupBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
         let (plan, _) = self.find(&url, body.id.as_deref()).await?;
         let work = Work::Verify {
             id: plan.id,
@@ -214,13 +211,10 @@ impl<'a> Backups<'a> {
             with_points: body.with_points,
             ..retention
         });
-        let rate = rate(self.runtime, body.rate)?;
+        let rate = rate(body.rate)?;
         let job = Job::new(url.to_string(), rate, work, self.now());
         if body.dry_run {
             return self.preview_prune(&url, &job).await;
-        }
-        if body.with_points {
-            self.runtime.backend.node.enable_recovery_points()?;
         }
         self.start(job).await
     }
@@ -270,13 +264,12 @@ impl<'a> Backups<'a> {
         context: &RequestContext<'_>,
         body: &ScheduleBody,
     ) -> Result<BackupStatus> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
         let (every, keep_for) = timing(body)?;
         let keep = keep(body.keep)?;
         let base = keep_for.map(|_| Base::Needed);
         let mut continued = None;
         if base.is_some() {
-            self.runtime.backend.node.enable_recovery_points()?;
             continued = Box::pin(self.continued_base(&url)).await?;
         }
         let set = |ledger: &mut Ledger, plan: &Plan| {
@@ -479,10 +472,6 @@ impl<'a> Backups<'a> {
         if id.is_none() {
             catalog::check_not_ahead(&plan, self.now())?;
         }
-        // An earlier release can read neither the point nor a ledger with its id.
-        if plan.id.point_time().is_some() {
-            self.runtime.backend.node.enable_recovery_points()?;
-        }
         if let Some(key) = &plan.key {
             Members(self.runtime).check_key(Some(key)).await?;
         }
@@ -540,12 +529,8 @@ fn parse_id(id: &str) -> Result<BackupId> {
     id.parse().map_err(|error| invalid(format!("{error}")))
 }
 
-fn rate(runtime: &BackupRuntime, rate: Option<u64>) -> Result<u64> {
-    let default = match runtime.backend.node.supports(Feature::UnlimitedStreaming) {
-        true => DEFAULT_RATE,
-        false => RATE_DURING_UPGRADE,
-    };
-    match rate.unwrap_or(default) {
+fn rate(rate: Option<u64>) -> Result<u64> {
+    match rate.unwrap_or(DEFAULT_RATE) {
         rate @ RATE_MIN.. => Ok(rate),
         rate => Err(invalid(format!(
             "the rate must be at least {RATE_MIN} bytes per second, not {rate}"

@@ -13,11 +13,11 @@ use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Phase, Restore, Work};
 use ringwood_backup::{
     Error, Manifest, Occupancy, Plan, PointState, PointTask, Report, Request, ShareId, Tally, Task,
-    catalog, clear_partition, marks, restore_partition, upload_partition, verify_changes,
-    verify_partition, verify_restorable,
+    catalog, marks, restore_partition, upload_partition, verify_changes, verify_partition,
+    verify_restorable,
 };
 use ringwood_control::topology::{Feature, StagingRefusal};
-use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
+use ringwood_node::Namespace;
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::{Backend, spawn};
 use ringwood_service::{Result, ServiceError};
@@ -89,9 +89,7 @@ impl Worker {
     /// Has this node keep the deletes that the next backup or recovery point must find.
     pub(super) fn hold_deletes(&self, ledger: &Ledger) {
         let node = &self.backend.node;
-        if node.supports(Feature::IncrementalBackups) {
-            node.hold_changes(ledger.hold_of_deletes(node.now()));
-        }
+        node.hold_changes(ledger.hold_of_deletes(node.now()));
     }
 
     /// Serves the requests of other nodes. A standalone node gets none.
@@ -185,7 +183,7 @@ impl Worker {
             return Ok(());
         };
         let detail = format!(
-            "the disk cannot hold both the current and the restored data: {} MiB are free, and at least {} MiB are needed",
+            "the disk cannot hold both the current and the new data: {} MiB are free, and at least {} MiB are needed",
             free >> 20,
             needed.div_ceil(1 << 20)
         );
@@ -286,10 +284,6 @@ impl Worker {
             (Phase::Verify, Some(manifest), _) => {
                 verify_partition(target, &replicas, manifest, partition).await
             }
-            (Phase::Clear, ..) => {
-                let namespace = self.backend.node.namespace(DEFAULT_NAMESPACE)?;
-                clear_partition(&replicas, &namespace, partition).await
-            }
             (Phase::Load, Some(manifest), Work::Restore(restore)) => {
                 let (into, token) = (self.destinations(restore)?, restore.token);
                 restore_partition(target, &replicas, manifest, partition, &into, token).await
@@ -385,6 +379,11 @@ impl Worker {
                 };
                 ServiceError::new(Code::NamespaceNotFound, detail)
             })?;
+            // The backup of a namespace that was loading is restored as such.
+            let namespace = match namespace.policy().is_loading() {
+                true => Arc::new(namespace.for_maintenance()),
+                false => namespace,
+            };
             Ok((target.source, namespace))
         });
         destinations.collect()

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ringwood_api::json::{FaultKind, FaultRow};
-use ringwood_control::topology::Feature;
 use ringwood_node::{DamageReport, HealingStage};
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::internals::Backend;
@@ -17,9 +16,7 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
     let peers = member.map(|member| &**member.peers());
     let own = Fault::find(&backend.node, backend.disk_monitor(), peers);
     let mut reports = vec![(me, Ok(own))];
-    if let Some(member) = member
-        && snapshot.topology.protocol() >= Feature::PartialFailures.protocol()
-    {
+    if let Some(member) = member {
         let others = Vec::from_iter(snapshot.healthy_nodes().filter(|&node| node != me));
         reports.extend(member.faults(&others).await);
     }
@@ -135,10 +132,6 @@ fn describe_damage(node: String, file: &str, stage: HealingStage) -> FaultRow {
         HealingStage::Copying { left } => healing(format!(
             "partitions or shards left to copy from other nodes: {left}"
         )),
-        HealingStage::NeedsUpgrade => stuck(
-            "healing waits for the end of the upgrade",
-            "Upgrade all nodes, and run `ringwood cluster upgrade finish` if the upgrade is held.",
-        ),
         HealingStage::NeedsRebuild => stuck(
             "the whole node needs a rebuild",
             "With cluster.auto_rebuild, the node does that once the others are running and intact. If this \

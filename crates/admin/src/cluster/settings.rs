@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{Seconds, SettingsBody, SettingsReply};
-use ringwood_control::topology::{Command, Feature, Settings, Topology, TrashStep};
+use ringwood_control::topology::{Command, Settings, Topology, TrashStep};
 use ringwood_service::{Result, ServiceError};
 
 use super::regions;
@@ -41,13 +41,16 @@ pub(super) fn commands(topology: &Topology, changes: &SettingsBody) -> Result<Ve
     let before = *topology.settings();
     let after = with_changes(before, changes)?;
     let mut commands = vec![Command::SetSettings { before, after }];
-    // A cluster without a feature has its settings off, and cannot decode their commands.
-    let is_supported = topology.supports(Feature::AutoRebalance);
-    let enabled = (changes.auto_rebalance).filter(|&enabled| enabled || is_supported);
-    commands.extend(enabled.map(|enabled| Command::SetAutoRebalance { enabled }));
-    let is_supported = topology.supports(Feature::Regions);
-    let max_lag = (changes.max_lag_seconds).filter(|&seconds| seconds > 0 || is_supported);
-    commands.extend(max_lag.map(|seconds| Command::SetMaxLag { seconds }));
+    commands.extend(
+        changes
+            .auto_rebalance
+            .map(|enabled| Command::SetAutoRebalance { enabled }),
+    );
+    commands.extend(
+        changes
+            .max_lag_seconds
+            .map(|seconds| Command::SetMaxLag { seconds }),
+    );
     if let Some(replicas) = changes
         .region_replicas
         .clone()
@@ -65,7 +68,7 @@ pub(super) fn commands(topology: &Topology, changes: &SettingsBody) -> Result<Ve
         let detail = "trash_period must be at most 365 days";
         return Err(ServiceError::new(Code::SettingsInvalid, detail));
     }
-    if changes.trash_period.is_some() && (period_ms > 0 || topology.supports(Feature::Trash)) {
+    if changes.trash_period.is_some() {
         let step = TrashStep::SetPeriod { period_ms };
         commands.push(Command::Trash { step });
     }

@@ -90,7 +90,6 @@ impl Stopping<'_> {
 #[derive(Default)]
 struct Reports {
     nodes: BTreeMap<NodeId, NodeReport>,
-    /// A node of an earlier release sends none.
     catch_up: BTreeMap<NodeId, CatchUpReport>,
     faults: Vec<FaultRow>,
 }

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::UpgradeReply;
-use ringwood_control::topology::{
-    self, BASELINE_PROTOCOL, NodeState, Refused, Release, Topology, UpgradeState,
-};
+use ringwood_control::topology::{self, NodeState, Refused, Release, Topology, UpgradeState};
 use ringwood_node::{Node, NodeError, VersionReport};
 use ringwood_service::admin::{ClusterSnapshot, commit, wait_for_peers};
 use ringwood_service::internals::{Backend, spawn_blocking};
@@ -29,7 +27,6 @@ pub(super) async fn hold(backend: &Backend, context: &RequestContext<'_>) -> Res
         return change_locally(backend, Node::hold_upgrade_locally).await;
     }
     let topology = ClusterSnapshot::take(backend).await?.topology;
-    check_can_store_hold(&topology)?;
     let protocol = topology.protocol();
     set_state(backend, context, UpgradeState::Held { protocol }).await?;
     let pending = "the hold was committed, but this node does not show it";
@@ -45,7 +42,6 @@ pub(super) async fn finish(
         return change_locally(backend, Node::finish_upgrade_locally).await;
     };
     let snapshot = ClusterSnapshot::take(backend).await?;
-    check_can_store_hold(&snapshot.topology)?;
     // This node may be the one that is behind, so the goal is the newest protocol of any member.
     let reports = reports(member, &snapshot).await;
     let newest = reports.values().map(|report| report.newest);
@@ -97,15 +93,6 @@ fn members_below(protocol: u16, topology: &Topology, reports: &Reports) -> Vec<S
     let mut names: Vec<String> = blockers.map(|node| node.name.clone()).collect();
     names.sort();
     names
-}
-
-fn check_can_store_hold(topology: &Topology) -> Result<()> {
-    if topology.protocol() == BASELINE_PROTOCOL {
-        let detail = "a cluster from before release 0.5.0 cannot store a hold. Start a node with \
-                      --hold-upgrade instead, and restart it without that flag to finish the upgrade";
-        return Err(ServiceError::new(Code::UpgradeRequired, detail));
-    }
-    Ok(())
 }
 
 async fn change_locally(

@@ -10,11 +10,11 @@ use super::samples::{Samples, family};
 const METRICS: &[&str] = &[
     "ringwood_audit_log_failing",
     "ringwood_audit_log_refusing",
-    "ringwood_clock_behind_milliseconds",
-    "ringwood_clock_held_back_milliseconds",
+    "ringwood_clock_behind_seconds",
+    "ringwood_clock_held_back_seconds",
     "ringwood_clock_unconfirmed_seconds",
-    "ringwood_cluster_clock_ahead_milliseconds",
-    "ringwood_cluster_clock_behind_milliseconds",
+    "ringwood_cluster_clock_ahead_seconds",
+    "ringwood_cluster_clock_behind_seconds",
     "ringwood_damage_recent",
     "ringwood_damaged_tables",
     "ringwood_disk_available_bytes",
@@ -76,6 +76,12 @@ impl Facts<'_> {
     /// Returns a rounded metric, or 0 if the node does not export it.
     pub(super) fn integer(&self, name: &str) -> u64 {
         self.metric(name).map_or(0, human::round)
+    }
+
+    /// Returns a metric that is exported in seconds as milliseconds, or 0 if the node does not export it.
+    pub(super) fn millis(&self, name: &str) -> u64 {
+        self.metric(name)
+            .map_or(0, |seconds| human::round(seconds * 1000.0))
     }
 
     /// Returns whether a member that is not down yet fails to respond, for no known reason.

@@ -85,7 +85,7 @@ fn damaged(now: &Facts<'_>) -> Option<Finding> {
 
 /// Peers accept versions dated up to 500 ms in the future.
 fn clock_ahead(now: &Facts<'_>) -> Option<Finding> {
-    let lead = now.integer("ringwood_cluster_clock_ahead_milliseconds");
+    let lead = now.millis("ringwood_cluster_clock_ahead_seconds");
     (lead > 500).then(|| Finding {
         severe: true,
         message: format!(
@@ -118,7 +118,7 @@ fn long_gap(now: &Facts<'_>) -> Option<Finding> {
 
 /// Reports a forward jump of the clock that the store is ignoring.
 fn clock_jumped(now: &Facts<'_>) -> Option<Finding> {
-    let ahead_ms = now.integer("ringwood_clock_held_back_milliseconds");
+    let ahead_ms = now.millis("ringwood_clock_held_back_seconds");
     (ahead_ms > 0).then(|| Finding {
         message: format!(
             "This machine's clock jumped ahead by {}. The store ignores the jump and expires no \
@@ -132,7 +132,7 @@ fn clock_jumped(now: &Facts<'_>) -> Option<Finding> {
 }
 
 fn clock_set_back(now: &Facts<'_>) -> Option<Finding> {
-    let behind_ms = now.integer("ringwood_clock_behind_milliseconds");
+    let behind_ms = now.millis("ringwood_clock_behind_seconds");
     (behind_ms > CLOCK_OFF_MS).then(|| Finding {
         message: format!(
             "This machine's clock is {} behind the store's time. No keys expire until the clock \
@@ -149,7 +149,7 @@ fn clock_set_back(now: &Facts<'_>) -> Option<Finding> {
 }
 
 fn clock_behind(now: &Facts<'_>) -> Option<Finding> {
-    let behind_ms = now.integer("ringwood_cluster_clock_behind_milliseconds");
+    let behind_ms = now.millis("ringwood_cluster_clock_behind_seconds");
     (behind_ms > CLOCK_OFF_MS).then(|| Finding {
         message: format!(
             "This node's clock is {} behind most peers, so it relies on their time for \

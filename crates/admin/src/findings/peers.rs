@@ -6,7 +6,6 @@
 use futures_util::future::join_all;
 use ringwood_api::json::{ClusterReply, FaultKind, Finding};
 use ringwood_env::{Clock, SystemClock};
-use ringwood_protocol::quorum::Failure;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::backup::job_context;
 use ringwood_service::internals::{Backend, Gate};
@@ -76,8 +75,6 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
     for (name, answer) in answers {
         match answer {
             Ok(Some(findings)) => all.extend(findings.into_iter().map(|one| about(&name, one))),
-            // The node runs an earlier release, which has its own finding.
-            Err(Failure::Refused) => {}
             Ok(None) | Err(_) => all.push(unchecked(name)),
         }
     }

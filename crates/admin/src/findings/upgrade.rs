@@ -1,7 +1,7 @@
 //! Detects an upgrade that is blocked or held, and a hold that came too late.
 
 use ringwood_api::json::Finding;
-use ringwood_control::topology::{BASELINE_PROTOCOL, Release};
+use ringwood_control::topology::Release;
 
 use super::Facts;
 
@@ -29,9 +29,6 @@ fn blocked(now: &Facts<'_>) -> Option<Finding> {
     let names = &now.cluster.upgrade_blocked_by;
     let action = if now.cluster.upgrade_held {
         "Upgrade, restart or remove them before you finish the upgrade."
-    } else if now.cluster.peer_protocol == BASELINE_PROTOCOL {
-        "Upgrade, restart or remove them. This cluster cannot store a hold, so a member with \
-         cluster.hold_upgrade is also listed until it restarts without that setting."
     } else {
         "Upgrade, restart or remove them. The features then switch on automatically, which ends the \
          option of rolling back. To keep it, first run `ringwood cluster upgrade hold`."

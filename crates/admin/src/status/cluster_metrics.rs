@@ -234,11 +234,6 @@ fn render_anti_entropy(snapshot: &ClusterSnapshot, summary: &ClusterReply, page:
             summary.scrub_age_seconds,
         ),
         (
-            "ringwood_cluster_audit_age_seconds",
-            "Deprecated: use ringwood_cluster_scrub_age_seconds, which has the same value.",
-            summary.scrub_age_seconds,
-        ),
-        (
             "ringwood_cluster_repair_age_seconds",
             "Longest time since any partition on this node completed an anti-entropy repair.",
             summary.repair_age_seconds,

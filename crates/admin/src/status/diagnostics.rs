@@ -2,7 +2,6 @@
 
 use futures_util::future::join_all;
 use ringwood_api::json::{EventRow, EventsReply, NodeStatsReply};
-use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::swim::State;
 use ringwood_service::Result;
 use ringwood_service::admin::ClusterSnapshot;
@@ -35,7 +34,7 @@ pub(super) async fn node_stats(
     .await;
     Ok(NodeStatsReply {
         node: snapshot.name(node),
-        outdated: matches!(stats, Err(Failure::Refused)),
+        outdated: false,
         stats: stats.ok(),
     })
 }
@@ -63,13 +62,11 @@ pub(super) async fn events(
     for (answer, name) in join_all(asking).await.into_iter().zip(names) {
         match answer {
             Ok(events) => reports.push((name, events)),
-            Err(Failure::Refused) => reply.nodes_outdated.push(name),
             Err(_) => reply.nodes_unreachable.push(name),
         }
     }
     reply.events = merge(reports);
     reply.events.truncate(limit);
-    reply.nodes_outdated.sort();
     reply.nodes_unreachable.sort();
     Ok(reply)
 }

@@ -39,13 +39,10 @@ pub(super) async fn history(
                 reply.nodes.push(NodeLoad { name, latest });
                 window.add(report, now);
             }
-            // The node does not know the kind of the request.
-            Err(Failure::Refused) => reply.nodes_outdated.push(name),
             Err(_) => reply.nodes_unreachable.push(name),
         }
     }
     reply.nodes.sort_by_cached_key(|one| one.name.clone());
-    reply.nodes_outdated.sort();
     reply.nodes_unreachable.sort();
     Ok(HistoryReply {
         start: window.start(),

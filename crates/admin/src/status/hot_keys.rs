@@ -26,12 +26,9 @@ pub(super) async fn hot_keys(backend: &Backend, limit: Option<usize>) -> Result<
     for (node, answer) in ask_peers(backend, &snapshot).await {
         match answer {
             Ok(report) => reports.push(report),
-            // The node does not know the kind of the request.
-            Err(Failure::Refused) => reply.nodes_outdated.push(snapshot.name(node)),
             Err(_) => reply.nodes_unreachable.push(snapshot.name(node)),
         }
     }
-    reply.nodes_outdated.sort();
     reply.nodes_unreachable.sort();
     reply.nodes_reporting = reports.len();
     let namespaces = backend.node.namespace_admin().all();

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ringwood_api::json::{ShardRow, SizeRow, SizesReply};
-use ringwood_control::topology::Feature;
 use ringwood_node::{Namespace, SizeSample};
 use ringwood_service::admin::{ClusterSnapshot, ShardReports};
 use ringwood_service::internals::Backend;
@@ -50,7 +49,7 @@ impl Status<'_> {
 }
 
 /// Returns the sizes of those `namespaces` on which a node has reported.
-pub(super) async fn estimate(
+pub(crate) async fn estimate(
     backend: &Backend,
     snapshot: &ClusterSnapshot,
     namespaces: &[Arc<Namespace>],
@@ -133,7 +132,7 @@ fn choose_replicas(
     snapshot: &ClusterSnapshot,
 ) -> BTreeMap<NodeId, Vec<PartitionId>> {
     let (node, me) = (&backend.node, backend.node.identity().node);
-    let view = node.view().filter(|view| view.supports(Feature::Expire));
+    let view = node.view();
     let healthy = BTreeSet::from_iter(snapshot.healthy_nodes());
     let mut chosen = BTreeMap::<_, Vec<_>>::new();
     for partition in node.identity().ring.partitions().iter() {

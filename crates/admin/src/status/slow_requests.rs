@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use ringwood_api::json::SlowRequestsReply;
 use ringwood_node::Namespace;
-use ringwood_protocol::quorum::Failure;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::trace::{SlowLogReport, SlowLogRequest};
 use ringwood_service::{RequestContext, Result};
-use ringwood_wire::Kind;
 
 use super::Status;
 
@@ -38,33 +36,16 @@ impl Status<'_> {
         let mut reports =
             BTreeMap::from([(me, backend.tracer().report(request, backend.disk_monitor()))]);
         let mut reply = SlowRequestsReply::default();
-        let (mut live, mut answers) = snapshot.peers_to_ask(me);
+        let (live, mut answers) = snapshot.peers_to_ask(me);
         if let Some(member) = backend.member() {
-            let all_support = Kind::SlowLogRequest.is_known_in(snapshot.topology.protocol());
-            let supports = |node, kind| all_support || member.peers().supports(node, kind);
-            // The version of a node is known only once the link to it is open.
-            let mut unknown = live.clone();
-            unknown.retain(|&node| !supports(node, Kind::AskReport));
-            member.reports(&unknown).await;
-            for node in live.extract_if(.., |node| !supports(*node, Kind::SlowLogRequest)) {
-                answers.push((
-                    node,
-                    Err(match supports(node, Kind::AskReport) {
-                        true => Failure::Refused,
-                        false => Failure::Unreachable,
-                    }),
-                ));
-            }
             answers.extend(member.slow_logs(&live, request).await);
         }
         for (node, answer) in answers {
             match answer {
                 Ok(report) => drop(reports.insert(node, report)),
-                Err(Failure::Refused) => reply.nodes_outdated.push(snapshot.name(node)),
                 Err(_) => reply.nodes_unreachable.push(snapshot.name(node)),
             }
         }
-        reply.nodes_outdated.sort();
         reply.nodes_unreachable.sort();
         let entries = SlowLogReport::merge(&reports, limit);
         Ok(SlowRequestsReply {

@@ -19,7 +19,7 @@ pub struct HistoryReply {
     pub nodes: Vec<NodeLoad>,
     /// The nodes that are down or did not respond in time. Their figures are not included.
     pub nodes_unreachable: Vec<String>,
-    /// The nodes whose version keeps no history. Their figures are not included.
+    /// Always empty.
     pub nodes_outdated: Vec<String>,
 }
 
@@ -37,9 +37,9 @@ pub struct NodeLoad {
 pub struct NodeStatsReply {
     /// The node name.
     pub node: String,
-    /// Whether the node's version keeps no such figures.
+    /// Always `false`.
     pub outdated: bool,
-    /// The figures, or `null` if the node is outdated, is down or did not respond in time.
+    /// The figures, or `null` if the node is down or did not respond in time.
     pub stats: Option<NodeStats>,
 }
 
@@ -94,7 +94,7 @@ pub struct EventsReply {
     pub events: Vec<EventRow>,
     /// The nodes that are down or did not respond in time.
     pub nodes_unreachable: Vec<String>,
-    /// The nodes whose version keeps no events.
+    /// Always empty.
     pub nodes_outdated: Vec<String>,
 }
 

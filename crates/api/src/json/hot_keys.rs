@@ -12,7 +12,7 @@ pub struct HotKeysReply {
     pub nodes_reporting: usize,
     /// The nodes that are down or did not respond in time. Their requests are not included.
     pub nodes_unreachable: Vec<String>,
-    /// The nodes whose version does not track hot keys. Their requests are not included.
+    /// Always empty.
     pub nodes_outdated: Vec<String>,
 }
 

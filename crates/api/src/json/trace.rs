@@ -14,7 +14,7 @@ pub struct SlowRequestsReply {
     pub nodes_reporting: usize,
     /// The nodes that are down or did not respond in time. Their requests are not included.
     pub nodes_unreachable: Vec<String>,
-    /// The nodes whose version has no slow log.
+    /// Always empty.
     pub nodes_outdated: Vec<String>,
 }
 

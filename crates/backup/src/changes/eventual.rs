@@ -37,7 +37,6 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         };
         let stored = self.current.known.position.as_ref();
         let reason = match stored.and_then(|stored| Position::from_bytes(&stored.0)) {
-            _ if !self.reads_changes => ScanReason::NotUpgraded,
             None => ScanReason::NoPosition,
             Some(position) => match Box::pin(self.follow(replicas, namespace, position)).await? {
                 Some(reason) => reason,
@@ -50,12 +49,10 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
             return self.end_scan().await;
         }
         // INVARIANT incremental-1
-        if self.reads_changes {
-            self.current.known.sample = Some(Sample::default());
-            self.take_position(replicas, namespace).await?;
-        }
+        self.current.known.sample = Some(Sample::default());
+        self.take_position(replicas, namespace).await?;
         self.scan_eventual(source, namespace).await?;
-        if self.reads_changes && is_injected(InjectedBug::PositionAfterScan) {
+        if is_injected(InjectedBug::PositionAfterScan) {
             self.take_position(replicas, namespace).await?;
         }
         Ok(())

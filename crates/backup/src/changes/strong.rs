@@ -46,7 +46,7 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
         let home = cuts::partition_of(id, ShardId::default(), self.plan.partitions);
         let is_assigned = source.assigned().pins(id).is_some() || home == self.partition;
         self.index.generations.remove(&id);
-        if let Some(replicas) = source.cluster().filter(|_| self.reads_changes) {
+        if let Some(replicas) = source.cluster() {
             let pins = match source.assigned().pins(id) {
                 Some(pins) => pins.to_vec(),
                 None if is_assigned => self.renew_cut(replicas, namespace).await?,
@@ -54,7 +54,7 @@ impl<S: Store, K: Sink> Reader<'_, S, K> {
             };
             return Box::pin(self.read_shards(replicas, namespace, &pins)).await;
         }
-        self.begin_scan(source.cluster().map(|_| ScanReason::NotUpgraded));
+        self.begin_scan(None);
         self.drop_leases().await?;
         let (mut cursor, mut has_more) = (None, is_assigned);
         while has_more {

@@ -119,12 +119,9 @@ pub struct Restore {
     /// The effect of the restore on settings and policies.
     #[serde(default)]
     pub settings: Box<RestoredSettings>,
-    /// Set if the restore replaces its namespaces with hidden ones.
+    /// The state of the hidden namespaces. A restore that resumes after its switch has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staging: Option<StagedRestore>,
-    /// The number of partitions of this cluster, if the default namespace must be emptied. Without
-    /// `staging`, it cannot be replaced.
-    pub clears: Option<u32>,
     /// The progress of the interrupted restore that this one continues.
     pub resumes: Option<Progress>,
 }
@@ -202,7 +199,7 @@ pub enum Phase {
     Prune,
     /// The leader creates the namespaces, without their quotas.
     Prepare,
-    /// The nodes empty the default namespace.
+    /// The nodes emptied the default namespace. Only a stored job of an earlier release has this phase.
     Clear,
     /// The nodes write the backup's keys.
     Load,
@@ -340,11 +337,10 @@ impl Work {
             Self::Restore(restore) => {
                 let drops = restore.targets.iter().any(|one| one.replaces.is_some());
                 // An atomic restore checks the objects as it loads them.
-                let deletes_data = (drops || restore.clears.is_some()) && !restore.is_atomic();
+                let deletes_data = drops && !restore.is_atomic();
                 vec![
                     deletes_data.then_some((Phase::Verify, Some(restore.partitions))),
                     Some((Phase::Prepare, None)),
-                    restore.clears.map(|count| (Phase::Clear, Some(count))),
                     Some((Phase::Load, Some(restore.partitions))),
                     Some((Phase::Finish, None)),
                 ]

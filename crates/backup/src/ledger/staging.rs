@@ -130,6 +130,17 @@ impl Job {
         }
     }
 
+    /// Returns whether the job is a restore that has yet to write keys to namespaces which clients see. Only
+    /// earlier releases start such a job.
+    #[must_use]
+    pub fn loads_visible_namespaces(&self) -> bool {
+        let is_visible = |restore: &Restore| match restore.staging {
+            Some(staging) => staging.is_in_place && !staging.is_resumable,
+            None => !restore.resumes_after_load(),
+        };
+        self.phase < Phase::Finish && self.restore().is_some_and(is_visible)
+    }
+
     /// Returns whether the job has written keys to hidden namespaces that outlast it.
     pub(super) fn has_resumable_copy(&self) -> bool {
         self.restore().is_some_and(|restore| {

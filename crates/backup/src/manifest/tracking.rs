@@ -183,7 +183,7 @@ impl ReadReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScanReason {
-    /// Some nodes run an earlier release.
+    /// Some nodes could not report their changes. Only stored backups have this reason.
     NotUpgraded,
     /// The base does not record the state of the namespace.
     NoPosition,
@@ -211,7 +211,7 @@ pub enum ScanReason {
 impl fmt::Display for ScanReason {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-            Self::NotUpgraded => "the cluster has not finished its upgrade",
+            Self::NotUpgraded => "the cluster had not finished its upgrade",
             Self::NoPosition => "the previous backup does not record how far it has read",
             Self::ChangesGone => "the cluster no longer has the changes since the previous backup",
             Self::OtherHistory => "the data was restored or recovered after the previous backup",

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_node::{Namespace, NodeError};
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::format::KeyRows;
@@ -74,7 +73,6 @@ impl Loaded {
                     .namespaces
                     .get(&id)
                     .is_some_and(|usage| usage.bytes >= LOAD_LEN_MIN)
-                && replicas.node().supports(Feature::BulkTransfers)
                 && let Some((tally, extent)) =
                     load_shard(store, replicas, index, id, namespace).await?
             {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ringwood_control::topology::{Feature, Generation};
+use ringwood_control::topology::Generation;
 use ringwood_node::{Namespace, Node, NodeError};
 use ringwood_strong::client::{Request, Response, ScanRequest};
 use ringwood_strong::model::{
@@ -66,11 +66,7 @@ struct ShardCursor {
 #[must_use]
 pub fn namespaces_to_share(node: &Node) -> Vec<u32> {
     let mut all = node.namespace_admin().all();
-    all.retain(|one| {
-        node.supports(Feature::ParallelBackups)
-            && one.policy().is_strong()
-            && node.strong_layout(one).sharding.count() > 1
-    });
+    all.retain(|one| one.policy().is_strong() && node.strong_layout(one).sharding.count() > 1);
     all.iter().map(|one| one.id().get()).collect()
 }
 

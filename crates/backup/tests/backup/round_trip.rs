@@ -1,6 +1,6 @@
 //! A restore returns the data of its backup, whichever backups came before.
 
-use ringwood_backup::{Error, catalog, clear_partition, upload_partition};
+use ringwood_backup::{Error, catalog, upload_partition};
 use ringwood_env::SeededRandom;
 use ringwood_node::{ConflictPolicy, Put, Ttl};
 use ringwood_types::PartitionId;
@@ -152,17 +152,4 @@ fn backup_2_backup_is_complete_only_with_all_partitions_and_its_plan() {
     run(catalog::withdraw(&store, &plan.id)).unwrap();
     assert_eq!(commit(), Err(Error::Withdrawn(plan.id.clone())));
     assert!(run(catalog::list(&store)).unwrap().is_empty());
-}
-
-#[test]
-fn clearing_all_partitions_empties_only_that_namespace() {
-    let node = Single::new(2);
-    node.fill();
-    let mut expected = node.contents();
-    expected.retain(|(namespace, _), _| namespace != "default");
-    let namespace = node.node.namespace("default").unwrap();
-    for partition in node.node.identity().ring.partitions().iter() {
-        run(clear_partition(&node, &namespace, partition)).unwrap();
-    }
-    assert_eq!(node.contents(), expected);
 }

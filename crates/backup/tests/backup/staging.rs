@@ -46,7 +46,6 @@ impl Site {
                 spares_writes: true,
                 ..StagedRestore::default()
             }),
-            clears: None,
             resumes: None,
         };
         let job = Job::new(String::new(), 1, Work::Restore(restore), 0);
@@ -138,5 +137,33 @@ fn staging_5_replaced_namespace_is_kept_unless_it_was_found_empty() {
             );
             assert!(kept.id() == old && !kept.is_replaced());
         }
+    }
+}
+
+/// The leader ends such a job as failed. Its record must stay readable, and must keep its backup from prunes.
+#[test]
+fn stored_restore_into_visible_namespaces_is_recognised_and_stays_unfinished() {
+    let current = Site::loading().ledger;
+    assert!(!current.running().unwrap().loads_visible_namespaces());
+    let stored = serde_json::to_string(&current).unwrap();
+    let staging = r#""staging":{"is_in_place":false,"has_switched":false,"is_resumable":true,"spares_writes":true}"#;
+    assert!(stored.contains(staging), "{stored}");
+    for (fields, phase) in [
+        (r#""clears":1"#, "clear"),
+        (r#""clears":null"#, "load"),
+        (
+            r#""staging":{"is_in_place":true,"has_switched":true}"#,
+            "load",
+        ),
+    ] {
+        let earlier = stored.replace(staging, fields);
+        let earlier = earlier.replace(r#""phase":"load""#, &format!(r#""phase":"{phase}""#));
+        let mut ledger = Ledger::decode(earlier.as_bytes()).unwrap();
+        assert!(
+            ledger.running().unwrap().loads_visible_namespaces(),
+            "{earlier}"
+        );
+        ledger.end(0, Outcome::Failed(String::new()));
+        assert_eq!(ledger.unfinished_restores().count(), 1, "{earlier}");
     }
 }

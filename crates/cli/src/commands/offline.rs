@@ -23,7 +23,7 @@ use ringwood_cli_core::outcome::{Outcome, unreadable};
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_cli_core::ui::{confirm, human};
 use ringwood_client::blocking::Wait as _;
-use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
+use ringwood_lsm::{DataLoss, Db, Error, KeyRange, Options, RepairReport};
 use ringwood_node::offline::mark_lost_shards;
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
 use ringwood_service::runtime::Rebuild;
@@ -313,7 +313,7 @@ fn describe_repair(report: &RepairReport, names: &UserKeys) -> Value {
     })
 }
 
-fn describe_loss(loss: &Loss, names: &UserKeys) -> Value {
+fn describe_loss(loss: &DataLoss, names: &UserKeys) -> Value {
     let bytes: Vec<_> = loss
         .bytes
         .iter()

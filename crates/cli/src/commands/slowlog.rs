@@ -2,9 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use ringwood_api::error::Code;
 use ringwood_api::json::RequestTrace;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -37,13 +36,7 @@ impl Slowlog {
             Some(name) => client.admin().slow_requests_of(name, self.limit.into()),
             None => client.admin().slow_requests(self.limit.into()),
         };
-        let reply = match call.with_json().wait() {
-            Err(error) if error.is(Code::RouteNotFound) => bail!(
-                "{} has no slow log; connect to a node that runs Ringwood 0.13.0 or later",
-                client.base()
-            ),
-            reply => reply?,
-        };
+        let reply = call.with_json().wait()?;
         if format == Format::Table && reply.requests.is_empty() {
             let threshold = trace::micros(reply.threshold_us);
             output::info(
@@ -61,18 +54,10 @@ impl Slowlog {
         } else {
             output::show(format, &reply, |reply| table(&reply.requests))?;
         }
-        let silent = reply
-            .nodes_unreachable
-            .iter()
-            .map(|node| (node, "did not respond"));
-        let outdated = reply
-            .nodes_outdated
-            .iter()
-            .map(|node| (node, "must be upgraded to 0.13.0"));
-        for (node, cause) in silent.chain(outdated) {
+        for node in &reply.nodes_unreachable {
             output::warn(
                 format,
-                &format!("the list omits requests sent to {node}, which {cause}"),
+                &format!("the list omits requests sent to {node}, which did not respond"),
             );
         }
         Ok(Outcome::Done)

@@ -2,6 +2,7 @@
 
 mod changes;
 mod cut_off;
+mod feed;
 mod frozen;
 pub(crate) mod proxy;
 
@@ -281,7 +282,7 @@ fn hot_keys_are_escaped_and_missing_nodes_are_named() {
             "writes_per_second":0,"partition":7,"replicas":["n1","n2"]"#;
         let body = format!(
             r#"{{"keys":[{{"key":"\u001b[2J\n\u009b",{row}}},{{"key64":"_xs",{row}}}],
-            "nodes_reporting":1,"nodes_unreachable":["n2"],"nodes_outdated":["n3"]}}"#
+            "nodes_reporting":1,"nodes_unreachable":["n2"],"nodes_outdated":[]}}"#
         );
         response(200, JSON, &body)
     });
@@ -292,6 +293,5 @@ fn hot_keys_are_escaped_and_missing_nodes_are_named() {
         assert!(ran.out.contains(key), "{ran:?}");
         assert!(!ran.out.contains(['\x1b', '\u{9b}']), "{ran:?}");
         ran.assert_stderr("respond: n2");
-        ran.assert_stderr("0.5.0: n3");
     }
 }

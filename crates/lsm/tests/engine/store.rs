@@ -233,7 +233,7 @@ fn concurrent_updates_of_one_key_are_serialized() {
         for _ in 0..8 {
             scope.spawn(|| {
                 for _ in 0..50 {
-                    let add_one = |found: Option<&ringwood_lsm::Found>| {
+                    let add_one = |found: Option<&ringwood_lsm::ValueEntry>| {
                         let count = found.map_or(0, |found| {
                             u32::from_le_bytes(found.value[..].try_into().unwrap())
                         });

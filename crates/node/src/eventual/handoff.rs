@@ -7,7 +7,7 @@
 //! has no effect. An empty page reports that hints were dropped, so that the replica fetches the
 //! missing writes through anti-entropy. That page has the epoch 0. With any other epoch, it is an
 //! operator's request for a repair and a *scrub*, which compares the data that the replicas
-//! actually store. Releases up to 0.18.0 scrub in both cases.
+//! actually store.
 //!
 //! # Invariants
 //! The numbers in parentheses refer to `docs/internals/invariants.md`.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, Topology};
+use ringwood_control::topology::Topology;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::intents::delivery::PageResult;
@@ -27,8 +27,6 @@ use ringwood_protocol::view::View;
 use ringwood_types::{Epoch, Hlc, PartitionId};
 
 use super::coordinator::IntentTask;
-use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::node::Node;
 use crate::storage::catalog::DEFAULT_NAMESPACE;
 use crate::storage::hint_store::Marks;
@@ -75,12 +73,7 @@ impl Intents<'_> {
     #[must_use]
     pub fn next_task(self, now: Time) -> Option<IntentTask> {
         let view = self.node.shared.intent_view()?;
-        if !view.supports(Feature::OwnerlessWrites) {
-            return None;
-        }
-        if view.supports(Feature::Refills)
-            && let Err(error) = self.move_marks()
-        {
+        if let Err(error) = self.node.shared.hints.intents.move_marks() {
             tracing::debug!(%error, "cannot move the intent marks");
         }
         self.watch_floor();
@@ -91,12 +84,6 @@ impl Intents<'_> {
     #[must_use]
     pub fn is_enabled(self) -> bool {
         self.node.shared.hints.intents.marks().floor > Hlc::ZERO
-    }
-
-    /// Sets whether this coordinator turns multi-value writes into intents, which it does by default.
-    /// The simulator turns that off to run a node like one whose cluster is not fully upgraded.
-    pub fn allow_multi_value(self, is_allowed: bool) {
-        (self.node.shared.intents.is_lww_only).store(!is_allowed, Ordering::Relaxed);
     }
 
     /// Returns the number, size and age of this node's intents, and the delay of tombstone GC.
@@ -153,13 +140,6 @@ impl Intents<'_> {
         }
         let passed = garbage.extract_if(.., |_, latest| has_stopped || *latest <= floor);
         passed.map(|(partition, _)| partition).collect()
-    }
-
-    /// Moves the stored fence and floor (the *marks*), so that damage in the hints cannot affect them.
-    /// Only the first call writes.
-    fn move_marks(self) -> Result<(), NodeError> {
-        self.node.raise_format(NodeFormat::of(Feature::Refills))?;
-        Ok(self.node.shared.hints.intents.move_marks()?)
     }
 
     /// Measures how long the floor takes to reach this node's latest timestamp.

@@ -6,13 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_types::PartitionId;
 
 use super::coordinator::{KeyOp, PreparedBatch, PreparedKeyOp, PreparedScan, Writes};
 use super::replica::Payload;
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::namespace::Namespace;
 use crate::node::Node;
 use crate::request::siblings::{MultiValueWrite, Operation};
@@ -86,8 +84,6 @@ pub(crate) fn request(
         } => {
             let (partition, deadline) =
                 Validator::new(shared, &namespace).expire(&key, ttl, cx.now)?;
-            node.require(Feature::Extensions)?;
-            node.raise_format(NodeFormat::of(Feature::Extensions))?;
             shared.counters.keys_put.add(1);
             let op = KeyOp::Expire { key, deadline };
             key_op(node, (namespace, partition), consistency, op)

@@ -29,7 +29,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use ringwood_control::topology::Feature;
 use ringwood_lsm::Damage;
 use ringwood_lsm::{CorruptionKind, Error};
 use ringwood_protocol::handoff::HintQueue;
@@ -258,9 +257,6 @@ impl Healer {
                 || node.view().is_some_and(|view| view.nodes().len() == 1) =>
             {
                 HealingStage::NoOtherCopy
-            }
-            _ if node.view().is_some() && !node.supports(Feature::SelfHealing) => {
-                HealingStage::NeedsUpgrade
             }
             stage => stage,
         }

@@ -30,7 +30,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use ringwood_control::topology::Feature;
 use ringwood_lsm::Damage;
 use ringwood_types::{DotSet, PartitionId};
 
@@ -79,7 +78,7 @@ impl Plan {
         self.refills.retain(|id, refill| {
             affected.contains(id) && (is_in_sync(*id) || refill.is_done.load(SeqCst))
         });
-        if let Some(view) = node.view().filter(|view| view.supports(Feature::Refills)) {
+        if let Some(view) = node.view() {
             let is_wide = *(self.is_wide).get_or_insert_with(|| is_wide(node, damage, &affected));
             let is_active = |&id: &_| view.node(id).is_some_and(|one| one.state.is_active());
             let unhealthy = node.shared.unhealthy.load();
@@ -126,9 +125,7 @@ impl Round {
             return HealingStage::Rewriting;
         }
         // A replica on a full disk could neither replace the file nor store the copied keys.
-        let can_heal = node.view().is_some()
-            && node.supports(Feature::SelfHealing)
-            && !node.engine().is_disk_full();
+        let can_heal = node.view().is_some() && !node.engine().is_disk_full();
         for &(&id, refill) in open.iter().filter(|_| can_heal) {
             self.refills.push(Arc::clone(refill));
             self.retract(node, id, &mut refill.claims());

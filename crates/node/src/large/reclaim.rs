@@ -26,7 +26,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Health;
 use ringwood_types::{NodeId, PartitionId};
@@ -127,7 +126,7 @@ impl Reclaimer {
     /// Does the work that is due. Failed work is repeated by a later pass.
     pub async fn step<I: ReclaimIo>(&mut self, io: &I) {
         let node = io.node();
-        if !node.supports(Feature::LargeValues) {
+        if !node.placement().is_known() {
             return;
         }
         let ended = node.shared.uploads.take_ended().into();

@@ -30,7 +30,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Durability;
 use ringwood_protocol::quorum::Level;
@@ -116,7 +115,7 @@ impl Upload {
     /// request towards the rate limit. The caller enforces the limits on the size of the value.
     ///
     /// # Errors
-    /// The errors of a put; [`NodeError::NotUpgraded`]; [`NodeError::WrongNamespaceType`] in a
+    /// The errors of a put, or [`NodeError::WrongNamespaceType`] in a
     /// namespace of counters or sets.
     pub async fn begin<I: LargeIo>(
         io: &I,
@@ -126,9 +125,10 @@ impl Upload {
     ) -> Result<Self, I::Error> {
         let (node, value) = (io.node(), Bytes::new());
         let put = Put { value, ..put };
-        node.require(Feature::LargeValues)?;
+        if !node.placement().is_known() {
+            return Err(NodeError::NoView.into());
+        }
         Validator::new(&node.shared, namespace).upload(&put, options.len, node.now())?;
-        node.enable_large_values()?;
         let chunks = Chunks::of(io, namespace)?;
         let len_max = CHUNK_LEN.min(node.shared.limits.batch_len_max / 2);
         let chunk_len = u32::try_from(options.chunk_len.min(len_max).max(1));

@@ -46,8 +46,6 @@ pub enum HealingStage {
         /// The number of unfinished partitions or shards.
         left: u64,
     },
-    /// Healing needs all members to use this release.
-    NeedsUpgrade,
     /// The node's own records are damaged, so only a rebuild of the whole node helps.
     NeedsRebuild,
     /// No other node has the data.
@@ -60,7 +58,7 @@ encoded_variants!(HealingStage {
     1 => Rewriting {},
     2 => Waiting {},
     3 => Copying { left },
-    4 => NeedsUpgrade {},
+    // The tag 4 is retired.
     5 => NeedsRebuild {},
     6 => NoOtherCopy {},
     7 => Stalled {},
@@ -155,7 +153,6 @@ impl HealingStage {
             Self::Rewriting => "rewriting",
             Self::Waiting => "waiting",
             Self::Copying { .. } => "copying",
-            Self::NeedsUpgrade => "needs_upgrade",
             Self::NeedsRebuild => "needs_rebuild",
             Self::NoOtherCopy => "no_other_copy",
             Self::Stalled => "stalled",

@@ -6,6 +6,7 @@
 //! the cluster that it founds.
 
 mod space;
+mod swap;
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::storage::MajorityTime;
 use crate::storage::catalog::{self, DEFAULT_NAMESPACE};
 
 pub use space::TrashSpace;
+pub use swap::Swap;
 
 /// This node's own state of the trash.
 #[derive(Debug)]
@@ -96,12 +98,6 @@ impl Node {
         self.shared.catalog.has_trash()
     }
 
-    /// Returns whether this node knows of any namespace that is in the trash or deleted.
-    #[must_use]
-    pub fn has_dropped_namespace(&self) -> bool {
-        self.has_trash() || self.shared.catalog.has_deleted()
-    }
-
     /// Returns the step that moves the namespace `name` of `topology` to the trash.
     ///
     /// # Errors
@@ -155,8 +151,12 @@ impl Node {
             policy.etcd_lift = etcd_lift(topology, id)?;
         }
         let has_feed = policy.is_strong() || policy.keep_changes_seconds.is_some();
-        if has_feed && self.supports(Feature::ChangeReads) {
+        if has_feed {
             policy.undrops = policy.undrops.wrapping_add(1);
+        }
+        // The feeder's position belongs to the time before the drop.
+        if matches!(policy.role, crate::StoredRole::Standby { .. }) {
+            policy = policy.with_role(policy.role.clone());
         }
         Ok(TrashStep::Undrop {
             namespace: (id, dropped.revision),
@@ -172,7 +172,7 @@ impl Node {
     /// # Errors
     /// Those of [`NamespaceAdmin::remove`](crate::NamespaceAdmin::remove).
     pub fn drop_locally(&self, name: &str) -> Result<Result<(), Refused>, NodeError> {
-        if self.shared.trash.stored.load().period_ms == 0 || !self.supports(Feature::Trash) {
+        if self.shared.trash.stored.load().period_ms == 0 {
             return self.namespace_admin().remove(name).map(Ok);
         }
         self.change_topology_locally(None, &|before| {

@@ -206,11 +206,9 @@ impl MultiValueWrite {
 /// Adds the coordinator's read to the draft of an increment if it can affect the expiry. `time` is
 /// that of the read.
 ///
-/// A delete affects it too, because the origin may still hold a deleted sum that expires. That case
-/// needs `may_expire`, which tells whether all nodes know expiring counters.
-pub(crate) fn attach_read(draft: &mut Draft, known: &Object, time: UnixMillis, may_expire: bool) {
-    let matters =
-        |one: &Sibling| one.deadline.is_some() || may_expire && one.kind == Kind::Tombstone;
+/// A delete affects it too, because the origin may still hold a deleted sum that expires.
+pub(crate) fn attach_read(draft: &mut Draft, known: &Object, time: UnixMillis) {
+    let matters = |one: &Sibling| one.deadline.is_some() || one.kind == Kind::Tombstone;
     let mut all = known.siblings().iter().chain([&draft.sibling]);
     if draft.sibling.kind == Kind::Counted && all.any(matters) {
         let versions = known.clone();
@@ -243,11 +241,10 @@ fn increment(by: i64, deadline: Option<UnixMillis>) -> Sibling {
 /// a context can hold.
 ///
 /// Each dot is listed individually. A version vector entry would also cover versions of elements
-/// outside the page. With `lists_receipts`, the receipt of an ownerless addition stands for its dot,
+/// outside the page. The receipt of an ownerless addition stands for its dot,
 /// which changes if the intent is applied again.
 pub(crate) fn context_of_set<'a>(
     elements: impl Iterator<Item = (&'a [u8], &'a Object)>,
-    lists_receipts: bool,
 ) -> Option<CausalHistory> {
     let mut context = CausalHistory::new();
     for (key, element) in elements {
@@ -255,7 +252,7 @@ pub(crate) fn context_of_set<'a>(
             if context.len() == CausalHistory::DOTS_MAX {
                 return None;
             }
-            match IntentName::all_in(&one.past).find(|&name| lists_receipts && adds(name, key)) {
+            match IntentName::all_in(&one.past).find(|&name| adds(name, key)) {
                 Some(name) => name.add_receipt_to(&mut context),
                 None => context.add_single(one.base()),
             }

@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Found, Iter, ReadOptions, Slice, Snapshot};
+use ringwood_lsm::{Iter, ReadOptions, Slice, Snapshot, ValueEntry};
 use ringwood_types::RecordHead;
 
 /// Keys and records of up to this many bytes are copied into shared chunks.
@@ -128,8 +128,13 @@ impl ItemBuilder {
     }
 
     /// Completes a deferred item with the result of its lookup.
-    pub(super) fn complete(&mut self, item: &mut Item, found: Option<Found>, shown: Projection) {
-        let is_shown = |found: &Found| {
+    pub(super) fn complete(
+        &mut self,
+        item: &mut Item,
+        found: Option<ValueEntry>,
+        shown: Projection,
+    ) {
+        let is_shown = |found: &ValueEntry| {
             !(shown.is_live_only() && RecordHead::is_tombstone_stored(&found.value))
         };
         let Some(found) = found.filter(is_shown) else {

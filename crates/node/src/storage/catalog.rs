@@ -46,7 +46,7 @@ use ringwood_types::NamespaceId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NodeError, OpenError};
-use crate::namespace::{Namespace, Policy, PolicyChange, owner_id};
+use crate::namespace::{Namespace, Policy, owner_id};
 use crate::storage::PartitionStore;
 
 use names::Names;
@@ -197,12 +197,6 @@ impl Catalog {
         names.hidden.values().any(|one| is_in_trash(&one.name))
     }
 
-    /// Returns whether some id that was issued no longer has its namespace.
-    pub(crate) fn has_deleted(&self) -> bool {
-        let next = self.lock();
-        self.names.load().all().count() < next.get().saturating_sub(DEFAULT_ID.get()) as usize
-    }
-
     pub(crate) fn last_purge(&self) -> u64 {
         self.last_purge.load(Acquire)
     }
@@ -343,14 +337,18 @@ impl Catalog {
         &self,
         store: &PartitionStore,
         name: &str,
-        change: &PolicyChange,
+        change: impl FnOnce(&Namespace) -> Result<Policy, NodeError>,
     ) -> Result<Arc<Namespace>, NodeError> {
         let _changing = self.lock();
         let old = self.find(name)?;
         old.check_alive()?;
-        let policy = old.policy.updated(change)?;
+        let policy = change(&old)?;
         old.policy.check_protection(name, &policy)?;
-        let mut batch = Batch::new();
+        // A full disk must not keep the writes of a namespace stopped.
+        let mut batch = match policy.term == old.policy.term {
+            true => Batch::new(),
+            false => Batch::new().allow_on_full_disk(),
+        };
         let new = Arc::new(old.with_policy(policy));
         put_namespace(store.system(), &mut batch, &new)?;
         write(store.db(), &batch)?;
@@ -437,6 +435,8 @@ impl Catalog {
     fn replace(&self, change: impl FnOnce(&mut Names)) {
         let mut names = Names::clone(&self.names.load());
         change(&mut names);
+        // ORDER: once a lookup returns a term, the handles of all earlier terms fail.
+        names.all().for_each(|one| one.publish_term());
         self.names.store(Arc::new(names));
         self.changes.fetch_add(1, Release);
     }

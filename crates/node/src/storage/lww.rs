@@ -10,7 +10,7 @@
 mod batch;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Durability, Found, ReadOptions, ReadTier, Ticket};
+use ringwood_lsm::{Durability, ReadOptions, ReadTier, Ticket, ValueEntry};
 use ringwood_protocol::causality::{Answer, Delivery};
 use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
@@ -131,6 +131,8 @@ impl PartitionStore {
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(item.epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
+        // INVARIANT fence-1: checked under the partition lock, which a confirmation of the term also takes.
+        namespace.check_latest_term()?;
         self.check_lag()?;
         for write in writes {
             self.admit_write(guard, namespace, write, tier)?;
@@ -365,7 +367,7 @@ impl PartitionStore {
         partition: PartitionId,
         key: &[u8],
         tier: ReadTier,
-    ) -> Result<Option<Found>, NodeError> {
+    ) -> Result<Option<ValueEntry>, NodeError> {
         let key = StoredKey::new(namespace, partition, key);
         let options = ReadOptions {
             tier,

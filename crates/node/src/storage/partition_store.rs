@@ -17,7 +17,7 @@ use std::time::Duration;
 use ringwood_control::topology::RetiredIncarnation;
 use ringwood_env::{Counter, UnixMillis};
 use ringwood_lsm::{
-    Batch, Db, Durability, Found, Iter, Keyspace, ReadOptions, ReadTier, Snapshot, Ticket,
+    Batch, Db, Durability, Iter, Keyspace, ReadOptions, ReadTier, Snapshot, Ticket, ValueEntry,
 };
 use ringwood_types::{
     Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, RecordHead, Ring, Version,
@@ -305,6 +305,8 @@ impl PartitionStore {
         // INVARIANT catalog-2: checked under the partition locks, which a drop also takes. No write
         // can therefore follow the deletion of the namespace's keys.
         namespace.check_alive()?;
+        // INVARIANT fence-1: checked under the partition lock, which a confirmation of the term also takes.
+        namespace.check_latest_term()?;
         // INVARIANT store-1: checked under the partition locks, which an epoch change also takes.
         if !guard.is_alone() {
             return Err(NodeError::HasReplicas);
@@ -492,7 +494,7 @@ impl PartitionStore {
         &self,
         key: &StoredKey,
         options: &ReadOptions<'_>,
-    ) -> ringwood_lsm::Result<Option<Found>> {
+    ) -> ringwood_lsm::Result<Option<ValueEntry>> {
         self.data.get_with(key.as_ref(), options)
     }
 }
@@ -500,7 +502,7 @@ impl PartitionStore {
 fn decode(
     namespace: NamespaceId,
     partition: PartitionId,
-    found: Found,
+    found: ValueEntry,
 ) -> Result<Option<Entry>, NodeError> {
     Entry::decode((namespace, partition), found.value, found.deadline)
         .map_err(|cause| NodeError::DamagedRecord { partition, cause })

@@ -81,17 +81,6 @@ impl StableClocks {
     }
 }
 
-/// What a purge scan does with the expired values that it may not purge yet. Earlier releases
-/// cannot read the later forms.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExpiredValues {
-    Keep,
-    /// Replace each by its tombstone.
-    Drop,
-    /// Like `Drop`, but the tombstone of a sibling keeps the expiry time (rule 28).
-    DropAndKeepExpiry,
-}
-
 /// The result of one step of a purge scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeProgress {
@@ -143,7 +132,6 @@ impl PartitionStore {
         partition: PartitionId,
         namespaces: &[Arc<Namespace>],
         stable: &StableClocks,
-        values: ExpiredValues,
         after: Option<&PartitionKey>,
         now: UnixMillis,
     ) -> Result<PurgeProgress, NodeError> {
@@ -169,7 +157,7 @@ impl PartitionStore {
             }
         };
         pass.on_span(&ids, now);
-        let mut span = Span::new(self, (partition, pass), (stable, &kept, values), now);
+        let mut span = Span::new(self, (partition, pass), (stable, &kept), now);
         let last = span.scan(namespaces, after)?;
         self.garbage.on_purge(partition, span.removed);
         (self.garbage).on_span_end(partition, span.pass, last.as_ref().map(stop), now);

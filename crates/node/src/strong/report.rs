@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, GroupId};
+use ringwood_control::topology::GroupId;
 use ringwood_protocol::raft::Role;
 use ringwood_strong::group::{CopyState, Status};
 use ringwood_strong::model::Revision;
@@ -53,7 +53,7 @@ impl Strong {
             keys: status.usage.keys.try_into().unwrap_or(0),
             bytes: status.usage.bytes.try_into().unwrap_or(0),
             requests: status.requests,
-            division: match status.is_coupled && self.node.supports(Feature::ScriptsAcrossShards) {
+            division: match status.is_coupled {
                 true => Division::Coupled,
                 false => Division::Unknown,
             },

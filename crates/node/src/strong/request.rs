@@ -11,16 +11,34 @@ use ringwood_strong::client::{Layout, Request, Response};
 use ringwood_strong::driver::{ClientId, ClientRequest, OnOutage};
 use ringwood_strong::manifests::StoredCopies;
 use ringwood_strong::model::{
-    Error, LeaseId, Nested, NewLease, OpResult, Operation, PinnedRead, Revision, Sharding, Step,
+    Error, Nested, NewLease, OpResult, Operation, PinnedRead, Revision, Sharding, Step,
     Transaction, limits,
 };
 
 use crate::error::NodeError;
-use crate::namespace::Namespace;
+use crate::namespace::{Namespace, StoredRole};
 use crate::node::Node;
 use crate::node::traffic::Access;
 use crate::request::limits::check_key;
 use crate::validate::{Validator, check_content_type};
+
+/// Checks a write against the role of `namespace`, and gives it the term of this handle.
+#[inline]
+fn admit_write(namespace: &Namespace, request: &mut Request) -> Result<(), NodeError> {
+    let policy = namespace.policy();
+    match request {
+        Request::Transact(transaction) if transaction.needs_term() => {
+            transaction.term = policy.term;
+        }
+        Request::Lock(lock) => lock.term = policy.term,
+        // A switch that is abandoned must not have cost clients their leases.
+        Request::Lease {
+            keep_alive: true, ..
+        } if matches!(policy.role, StoredRole::Standby { .. }) => {}
+        _ => return Ok(()),
+    }
+    namespace.check_writable()
+}
 
 impl Node {
     /// Returns the division of a strong namespace into shards.
@@ -87,13 +105,9 @@ impl Node {
         Validator::new(&self.shared, namespace).value_len_max()
     }
 
-    /// Returns the size of the largest Redis string that `namespace` stores in chunks, in bytes, or 0
-    /// while some member cannot store one.
+    /// Returns the size of the largest Redis string that `namespace` stores in chunks, in bytes.
     #[must_use]
     pub fn string_len_max(&self, namespace: &Namespace) -> u32 {
-        if !self.supports(Feature::ExtendedRedis) {
-            return 0;
-        }
         let own = namespace.policy().value_len_max.unwrap_or(u64::MAX);
         u32::try_from(own.clamp(1, limits::STRING_LEN_MAX as u64)).unwrap_or(u32::MAX)
     }
@@ -152,7 +166,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the namespace is not strong or was dropped, the node has no view, the rate limit is
-    /// reached, a key or a value is invalid, or some member cannot run a program of the request.
+    /// reached, or a key or a value is invalid.
     pub fn prepare_strong(
         &self,
         id: ClientId,
@@ -171,6 +185,7 @@ impl Node {
         if !self.placement().is_known() {
             return Err(NodeError::NoView);
         }
+        admit_write(namespace, &mut request)?;
         let cost = match &request {
             Request::Transact(transaction) => {
                 let cost = |operation: &Operation| match operation {
@@ -180,7 +195,7 @@ impl Node {
                 };
                 match transaction.then[..] {
                     // No client has asked for a fence.
-                    [Operation::Fence { .. }] => 0,
+                    [Operation::Fence { .. } | Operation::RaiseTerm { .. }] => 0,
                     _ => transaction.then.iter().map(cost).sum::<u64>().max(1),
                 }
             }
@@ -198,19 +213,16 @@ impl Node {
         if cost > 0 {
             Validator::new(&self.shared, namespace).admit(cost)?;
         }
-        if let Request::Transact(transaction) = &mut request
-            && transaction.needs_programs()
-        {
-            self.prepare_programs(namespace, transaction)?;
-        }
-        // An export reads each long element as the output of one program.
-        if let Request::Pinned {
-            read: PinnedRead::Transact { transaction },
-            ..
-        } = &mut request
-            && self.supports(Feature::LongElements)
-        {
-            self.prepare_programs(namespace, transaction)?;
+        match &mut request {
+            Request::Transact(transaction) if transaction.has_programs() => {
+                self.prepare_programs(namespace, transaction)
+            }
+            // An export reads each long element as the output of one program.
+            Request::Pinned {
+                read: PinnedRead::Transact { transaction },
+                ..
+            } => self.prepare_programs(namespace, transaction),
+            _ => {}
         }
         match &request {
             // The reclaimer's lookups are not client traffic.
@@ -221,35 +233,23 @@ impl Node {
                 self.observe_key(namespace, key, Access::Read);
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
-            Request::Pinned { .. } => self.require(Feature::Programs)?,
-            Request::Snapshot {
-                read: PinnedRead::Keep { .. },
-                ..
-            } => self.require(Feature::ScanProgress)?,
-            Request::Snapshot { read, .. } if read.is_for_changes() => {
-                self.require(Feature::IncrementalBackups)?;
-            }
             Request::GetAt { key, .. } | Request::Versions { key, .. } => {
                 check_key(key)?;
-                self.require_past(namespace)?;
+                require_past(namespace)?;
                 self.shared.counters.keys_read.add(1);
             }
-            Request::ScanAt { .. } | Request::RaiseFloor { .. } => self.require_past(namespace)?,
+            Request::ScanAt { .. } | Request::RaiseFloor { .. } => require_past(namespace)?,
             Request::Scan(scan)
                 if scan
                     .cursor
                     .as_ref()
                     .is_some_and(|cursor| cursor.moment().is_some()) =>
             {
-                self.require_past(namespace)?
+                require_past(namespace)?
             }
-            Request::Load { .. } => self.require(Feature::BulkTransfers)?,
-            Request::Leases { .. } => self.require(Feature::Expire)?,
-            Request::Queue { .. } => self.require(Feature::WaitQueues)?,
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
                 self.check_value(namespace, &lock.value)?;
-                self.check_lease(namespace, lock.lease, &lock.key)?;
                 self.shared.counters.keys_put.add(1);
             }
             _ => {}
@@ -295,6 +295,11 @@ impl Node {
     pub fn explain_strong(&self, namespace: &Namespace, error: Error) -> NodeError {
         match (namespace.check_open(), &error) {
             (Err(dropped), Error::NoLeader | Error::TimedOut) => dropped,
+            (_, Error::TermEnded) => namespace.term_ended(),
+            // A script runs as a read-only program while the role permits no write.
+            _ if error.is_forbidden_write() => {
+                (namespace.check_writable().err()).unwrap_or(error.into())
+            }
             (_, Error::NoLeader) => (self.unreachable_home(namespace)).unwrap_or(error.into()),
             (_, Error::QuotaExceeded) => {
                 self.shared.counters.puts_over_quota.add(1);
@@ -305,14 +310,6 @@ impl Node {
             }
             _ => NodeError::Strong(error),
         }
-    }
-
-    fn require_past(&self, namespace: &Namespace) -> Result<(), NodeError> {
-        namespace
-            .policy()
-            .keep_versions_seconds
-            .ok_or(Error::VersionsNotKept)?;
-        self.require(Feature::PastVersions)
     }
 
     fn unreachable_home(&self, namespace: &Namespace) -> Option<NodeError> {
@@ -326,27 +323,10 @@ impl Node {
         })
     }
 
-    /// Checks that the cluster supports programs, and gives them the namespace's policy.
-    fn prepare_programs(
-        &self,
-        namespace: &Namespace,
-        transaction: &mut Transaction,
-    ) -> Result<(), NodeError> {
+    /// Gives the programs of `transaction` the namespace's policy.
+    fn prepare_programs(&self, namespace: &Namespace, transaction: &mut Transaction) {
         let string_len_max = self.string_len_max(namespace);
-        let has_history = !namespace.policy().history().is_zero();
-        let logs_undo = has_history && self.supports(Feature::ReversibleStrings);
-        let annotates_heads = self.supports(Feature::AnnotatedHeads);
-        let has_long_elements = self.supports(Feature::LongElements);
-        match (transaction.is_read_only(), string_len_max) {
-            (true, 0) => self.require(Feature::Programs)?,
-            (false, 0) => self.enable_programs()?,
-            (true, _) => {}
-            // This format also covers long elements.
-            (false, _) if annotates_heads => self.enable_annotated_heads()?,
-            (false, _) if logs_undo => self.enable_reversible_strings()?,
-            // Any write may store a chunked string, or be staged.
-            (false, _) => self.enable_extended_redis()?,
-        }
+        let logs_undo = !namespace.policy().history().is_zero();
         let value_len_max = self.value_len_max(namespace);
         let default_ttl = namespace.policy().default_ttl;
         for operation in transaction
@@ -357,14 +337,10 @@ impl Node {
             if let Operation::Run { program } = operation {
                 program.value_len_max = value_len_max as u64;
                 program.string_len_max = string_len_max;
-                program.may_join = string_len_max > 0 && (logs_undo || !has_history);
                 program.logs_undo = logs_undo;
-                program.annotates_heads = annotates_heads;
-                program.has_long_elements = has_long_elements;
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }
-        Ok(())
     }
 
     fn check_transaction(
@@ -376,9 +352,6 @@ impl Node {
         if transaction.sole_program().is_some() {
             return Ok(());
         }
-        if transaction.needs_large_values() {
-            self.require(Feature::LargeValues)?;
-        }
 
         // The limits of values apply to a large value, and not to its manifest.
         let puts_manifest = transaction.puts_manifest();
@@ -387,29 +360,14 @@ impl Node {
                 Some(key) if puts_manifest => check_key(key)?,
                 _ => self.check_strong_operation(namespace, operation)?,
             }
-            if let Some(lease) = operation.lease()
-                && let Some(key) = operation.key()
-            {
-                self.check_lease(namespace, lease, key)?;
-            } else if let Operation::Grant { lease, .. } = operation {
-                self.enable_if_supported(Feature::LeaseCheckpoints)?;
-                if matches!(lease, NewLease::Restored { .. }) {
-                    self.require(Feature::LeaseBackups)?;
-                    // The end of a restored lease may need several entries.
-                    self.enable_if_supported(Feature::EtcdRevisions)?;
-                }
-            } else if let Operation::Nested { nested, .. } = operation {
-                self.check_nested(namespace, nested)?;
-            } else if matches!(operation, Operation::Range { .. }) {
-                self.require(Feature::RangeReads)?;
-                // The record of an idempotency key stores the result.
-                if transaction.idempotency.is_some() {
-                    self.enable_if_supported(Feature::RangeReads)?;
-                }
+            match operation {
+                Operation::Grant {
+                    lease: NewLease::Restored { .. },
+                    ..
+                } => self.require(Feature::LeaseBackups)?,
+                Operation::Nested { nested, .. } => self.check_nested(namespace, nested)?,
+                _ => {}
             }
-        }
-        if transaction.sets_deadline() {
-            self.enable_if_supported(Feature::SparseDeadlines)?;
         }
         let counters = &self.shared.counters;
         for operation in &transaction.then {
@@ -434,8 +392,6 @@ impl Node {
 
     #[inline(never)]
     fn check_nested(&self, namespace: &Namespace, nested: &Nested) -> Result<(), NodeError> {
-        self.require(Feature::Etcd)?;
-        self.enable_if_supported(Feature::EtcdRevisions)?;
         for part in nested.parts() {
             if let Some((key, value)) = part.key().zip(part.value()) {
                 check_key(key)?;
@@ -460,21 +416,12 @@ impl Node {
         Ok(())
     }
 
-    /// Limits a lease to its routing group on behalf of the leaders of earlier releases, which do not check
-    /// that.
-    #[cold]
-    fn check_lease(&self, namespace: &Namespace, lease: LeaseId, key: &[u8]) -> Result<(), Error> {
-        let sharding = namespace.sharding(self.identity().ring);
-        let applies = !self.supports(Feature::LeaseCheckpoints)
-            && sharding.is_splittable()
-            && !sharding.is_ranged();
-        match applies && lease.position() != sharding.position(key) {
-            true => Err(Error::LeaseOfOtherShard { lease }),
-            false => Ok(()),
-        }
-    }
-
     fn check_value(&self, namespace: &Namespace, value: &[u8]) -> Result<(), NodeError> {
         Validator::new(&self.shared, namespace).check_value(value)
     }
+}
+
+fn require_past(namespace: &Namespace) -> Result<(), Error> {
+    let period = namespace.policy().keep_versions_seconds;
+    period.map(drop).ok_or(Error::VersionsNotKept)
 }

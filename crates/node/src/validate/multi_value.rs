@@ -3,7 +3,6 @@
 //! Each conflict policy permits only some operations. For example, a grow-only value has no TTL and
 //! no delete. A valid write becomes a [`MultiValueWrite`] for its partition.
 
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadTier;
 use ringwood_types::{CausalHistory, Incarnation, PartitionId};
@@ -11,7 +10,6 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{Validator, expiry_time};
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::namespace::{ConflictPolicy, Namespace};
 use crate::request::siblings::{MultiValueWrite, Operation};
 use crate::request::{BatchItem, Put, Ttl, context_token};
@@ -150,23 +148,16 @@ impl Validator<'_> {
         })
     }
 
-    /// Checks that a counter may have this expiry time, and returns it. The first such write makes
-    /// earlier releases refuse the data directory.
+    /// Checks that a counter may have this expiry time, and returns it.
     fn counter_deadline(
         self,
         deadline: Option<UnixMillis>,
     ) -> Result<Option<UnixMillis>, NodeError> {
-        let Self { shared, namespace } = self;
-        let feature = Feature::ExpiringCounters;
-        if deadline.is_none() {
-            return Ok(None);
-        }
-        if namespace.policy().conflicts == ConflictPolicy::GCounter {
+        let namespace = self.namespace;
+        if deadline.is_some() && namespace.policy().conflicts == ConflictPolicy::GCounter {
             let reason = "stores grow-only counters, which cannot expire; omit the TTL";
             return Err(wrong_type(namespace, reason));
         }
-        shared.require(feature)?;
-        shared.upgrade_format_for_shards(NodeFormat::of(feature))?;
         Ok(deadline)
     }
 

@@ -162,22 +162,6 @@ fn dropped_expired_value_still_supersedes_the_value_on_an_absent_replica() {
     }
 }
 
-#[test]
-fn expired_value_stays_until_the_upgrade_is_complete() {
-    let cluster = Cluster::with_old_transfers(3).with_replicas(3);
-    let namespace = cluster.nodes[0].namespace(DEFAULT_NAMESPACE);
-    run(
-        &cluster,
-        &[2],
-        put_request(namespace, expiring_put("key", "value", 5)),
-    )
-    .unwrap();
-    let before = cluster.content(0);
-    cluster.nodes[0].pass(6);
-    cluster.purge(0, cluster.partition_of(b"key"));
-    assert_eq!(cluster.content(0), before);
-}
-
 /// The read cannot tell whether the key was missing before the cleanup.
 #[test]
 fn read_racing_with_cleanup_does_not_report_a_missing_key() {

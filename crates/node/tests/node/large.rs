@@ -203,23 +203,15 @@ impl Store {
 }
 
 #[test]
-fn chunks_skip_the_log_unless_the_upgrade_is_held() {
-    let store = Store::open(Policy::default(), |config| {
-        crate::cluster_world::mark_as_old_store(&Node::open(config.clone()).unwrap());
-        config.hold_upgrade = true;
-        config.previous_release = ringwood_control::topology::Release::of(14);
-    });
-    let is_logged = || {
-        let before = store.node.engine().statistics().log_bytes;
-        let options = UploadOptions::default();
-        let upload = run(Upload::begin(&store, &store.namespace, put("k"), options)).unwrap();
-        run(upload.write_chunk(&store, 0, vec![7; options.chunk_len].into())).unwrap();
-        assert!(store.has_chunks(run(upload.seal(&store)).unwrap().manifest()));
-        store.node.engine().statistics().log_bytes - before >= options.chunk_len as u64
-    };
-    assert!(is_logged());
-    store.node.finish_upgrade_locally().unwrap();
-    assert!(!is_logged());
+fn chunks_skip_the_log() {
+    let store = Store::new(Policy::default());
+    let before = store.node.engine().statistics().log_bytes;
+    let options = UploadOptions::default();
+    let upload = run(Upload::begin(&store, &store.namespace, put("k"), options)).unwrap();
+    run(upload.write_chunk(&store, 0, vec![7; options.chunk_len].into())).unwrap();
+    assert!(store.has_chunks(run(upload.seal(&store)).unwrap().manifest()));
+    let logged = store.node.engine().statistics().log_bytes - before;
+    assert!(logged < options.chunk_len as u64);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod monotonic;
 mod outage;
 mod recovery;
 mod succession;
+mod terms;
 
 use std::time::Duration;
 
@@ -15,9 +16,7 @@ use ringwood_node::{
     BatchItem, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, GroupRequest, KeyReply, NodeError,
     Outcome, PeerReply, PeerRequest, Policy, Reply, StatusResponse, WriteGroup,
 };
-use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::{Failure, Level};
-use ringwood_types::Epoch;
 use ringwood_wire::Encoded;
 
 use crate::replicated::Cluster;
@@ -250,25 +249,6 @@ fn leaving_node_accepts_no_intents_and_is_not_released_before_their_delivery() {
 }
 
 #[test]
-fn leaving_node_reports_its_intents_as_hints_to_an_earlier_release() {
-    let mut cluster = Cluster::replicas(3, 2);
-    cluster.topology = cluster.topology.clone().limited_to(13);
-    cluster.tell_all();
-    let mut outage = Outage::of(cluster);
-    outage.settle();
-    outage.down = REPLICAS;
-    outage.put(3, "key", "value").unwrap();
-    let (node, fewer) = (outage.cluster.id(4), false);
-    outage.cluster.must(Command::Leave { node, fewer });
-    outage.cluster.tell_all();
-    let status = outage.cluster.status(4, &[]);
-    assert_eq!(
-        (status.hint_free_epoch, status.must_deliver_intents),
-        (Epoch::default(), false)
-    );
-}
-
-#[test]
 fn floor_1_tombstone_gc_waits_for_a_permanently_failed_node_until_it_is_removed() {
     let mut outage = Outage::new();
     outage.down = &[4];
@@ -283,15 +263,6 @@ fn floor_1_tombstone_gc_waits_for_a_permanently_failed_node_until_it_is_removed(
         outage.settle();
         assert_eq!(outage.purge(), purged);
     }
-}
-
-#[test]
-fn node_that_has_not_applied_the_feature_gives_no_promise() {
-    let mut cluster = Cluster::replicas(3, 0);
-    cluster.topology = cluster.topology.clone().limited_to(3);
-    cluster.tell_all();
-    let reply = cluster.answer(1, PeerRequest::Promise(PromiseRequest::default()));
-    assert_eq!(reply, PeerReply::Failed(Failure::Refused));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_control::topology::{
-    Attestation, Command, CommandId, Feature, NewNode, Origin, Request, TargetPlacement, Topology,
+    Attestation, Command, CommandId, NewNode, Origin, Request, TargetPlacement, Topology,
 };
 use ringwood_env::SeededRandom;
 use ringwood_env::faulty::{CrashMode, FaultyDisk};
@@ -42,21 +42,10 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates `nodes` nodes. The first is the replica of every partition.
     pub(crate) fn new(nodes: usize) -> Self {
-        Self::founded(nodes, Topology::bootstrap)
-    }
-
-    /// Like [`Self::new`], with the upgrade held before bulk transfers.
-    pub(crate) fn with_old_transfers(nodes: usize) -> Self {
-        Self::founded(nodes, |origin| {
-            Topology::bootstrap(origin).held_at(Feature::BulkTransfers.protocol() - 1)
-        })
-    }
-
-    fn founded(nodes: usize, found: fn(Origin) -> Topology) -> Self {
         let (nodes, origin) = Self::open_nodes(nodes);
         let mut cluster = Self {
             nodes,
-            topology: found(origin),
+            topology: Topology::bootstrap(origin),
             number: 0,
         };
         for at in 1..cluster.nodes.len() {
@@ -494,6 +483,7 @@ pub(crate) fn about_in(epoch: Epoch, key: &[u8], request: ReplicaRequest) -> Pee
         namespace: FIRST,
         key: Bytes::copy_from_slice(key),
         request,
+        term: 0,
     })
 }
 

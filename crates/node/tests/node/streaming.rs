@@ -177,11 +177,8 @@ fn chunk_contains_the_pending_writes_that_its_clock_covers() {
 #[test]
 #[ignore = "slow"]
 fn session_resumes_after_its_last_chunk_when_either_side_restarts() {
-    let clusters = [Cluster::new, Cluster::with_old_transfers];
-    for (crashed, mut cluster) in [0, 1]
-        .into_iter()
-        .flat_map(|at| clusters.map(|new| (at, new(2))))
-    {
+    for crashed in [0, 1] {
+        let mut cluster = Cluster::new(2);
         for n in 0..200 {
             cluster.nodes[0].set(DEFAULT_NAMESPACE, format!("key {n:03}"), "value");
         }

@@ -57,18 +57,6 @@ fn has_ingested(cluster: &Cluster) -> bool {
 }
 
 #[test]
-fn stream_uses_the_old_transfer_until_all_members_are_upgraded() {
-    let cluster = joining(Cluster::with_old_transfers(2));
-    let (_, response) = cluster.ask(1, PARTITION, (cluster.source(PARTITION, 0), Path::Full));
-    assert!(matches!(
-        cluster.nodes[0].node().streaming().compress(response),
-        PullResponse::Chunk(_)
-    ));
-    finish_stream(&cluster);
-    assert!(!has_ingested(&cluster));
-}
-
-#[test]
 fn table_load_1_the_later_of_a_staged_row_and_a_concurrent_write_wins() {
     let cluster = joining(Cluster::new(2));
     let keys = keys(&cluster);
@@ -245,7 +233,7 @@ fn version_that_arrives_before_the_first_chunk_is_removed_if_the_source_has_purg
 
 #[test]
 fn page_larger_than_a_log_segment_is_applied_through_the_log() {
-    let mut cluster = Cluster::with_old_transfers(2);
+    let mut cluster = Cluster::new(2);
     let joining = &mut cluster.nodes[1];
     joining.config.engine.log_segment_len = 128 << 10;
     joining.config.value_len_max = 16 << 10;
@@ -261,7 +249,8 @@ fn page_larger_than_a_log_segment_is_applied_through_the_log() {
     }
     let source = cluster.source(PARTITION, 0).incarnation;
     let streaming = cluster.nodes[1].node().streaming();
-    let pull = streaming.next_pull(PARTITION, source, Path::Full, 1 << 20);
+    // A page that is far smaller than the requested size does not start a table load.
+    let pull = streaming.next_pull(PARTITION, source, Path::Full, 64 << 20);
     let pull = pull.unwrap();
     let response = cluster.nodes[0].node().streaming().pull(&pull);
     let page = cluster.take(1, &(pull, response)).unwrap();
@@ -269,4 +258,5 @@ fn page_larger_than_a_log_segment_is_applied_through_the_log() {
         finish_stream(&cluster);
     }
     assert_eq!(cluster.content(1), cluster.content(0));
+    assert!(!has_ingested(&cluster));
 }

@@ -83,11 +83,11 @@ impl Order {
 }
 
 impl<R: Rows> Collection<R> {
-    /// Makes a new hash or set keep the order of its members, if `may_annotate` allows that format.
-    pub(crate) fn ordered_if(mut self, may_annotate: bool) -> Self {
+    /// Makes a new hash or set keep the order of its members.
+    pub(crate) fn ordered(mut self) -> Self {
         self.order = match self.shape {
-            Shape::Hash if may_annotate => Order::Added(Bytes::new()),
-            Shape::Set if may_annotate => Order::Numeric,
+            Shape::Hash => Order::Added(Bytes::new()),
+            Shape::Set => Order::Numeric,
             _ => Order::Hashed,
         };
         self

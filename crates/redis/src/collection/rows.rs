@@ -39,11 +39,6 @@ pub trait Rows {
     /// If the storage fails or is full.
     fn set(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Self::Error>;
 
-    /// Returns whether a long value or node may be divided among several rows.
-    fn may_divide(&self) -> bool {
-        false
-    }
-
     /// Reports that a decoded node stays in memory until the collection is dropped.
     ///
     /// # Errors
@@ -119,7 +114,7 @@ impl<R: Rows> Pages<R> {
 
     /// Writes the changed nodes below `root`. A long root leaves the head, as the only child of a new root.
     pub(super) fn save(&mut self, root: &mut Node) -> Result<(), R::Error> {
-        if self.is_long(root.size()) {
+        if root.size() > NODE_LEN_MAX {
             *root = Node::Branch(self.parent_of(mem::replace(root, Node::EMPTY)));
         }
         self.save_children(root).map(drop)
@@ -164,7 +159,7 @@ impl<R: Rows> Pages<R> {
         if value.len() <= INLINE_LEN_MAX {
             return Ok(Value::Inline(value));
         }
-        if value.len() > WHOLE_LEN_MAX && self.rows.may_divide() {
+        if value.len() > WHOLE_LEN_MAX {
             return self.divide(&value).map(Value::Row);
         }
         let row = self.allocate();
@@ -200,7 +195,7 @@ impl<R: Rows> Pages<R> {
         let mut encoded = Writer::new();
         node.encode(&mut encoded);
         let encoded = Bytes::from(encoded.into_vec());
-        if self.is_long(encoded.len()) {
+        if encoded.len() > NODE_LEN_MAX {
             self.rows.reserve(encoded.len())?;
             self.release(row)?;
             return self.divide(&encoded);
@@ -210,10 +205,6 @@ impl<R: Rows> Pages<R> {
             row = self.allocate();
         }
         self.set(row, Some(encoded)).and(Ok(row))
-    }
-
-    fn is_long(&self, node_len: usize) -> bool {
-        node_len > NODE_LEN_MAX && self.rows.may_divide()
     }
 
     fn read(&mut self, row: RowId) -> Result<Bytes, R::Error> {

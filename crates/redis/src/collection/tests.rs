@@ -14,10 +14,6 @@ struct Memory {
 impl Rows for &mut Memory {
     type Error = Damaged;
 
-    fn may_divide(&self) -> bool {
-        true
-    }
-
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Damaged> {
         self.accesses += 1;
         Ok(self.rows.get(key).cloned())

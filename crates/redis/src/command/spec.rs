@@ -51,8 +51,6 @@ pub(super) const BLOCKING: u16 = 1 << 2;
 pub(super) const EVENTUAL: u16 = 1 << 3;
 /// The table has a row for each subcommand.
 pub(super) const CONTAINER: u16 = 1 << 4;
-/// The command needs peer protocol 12 on every member.
-pub(super) const EXTENDED: u16 = 1 << 5;
 
 /// The data that a command needs, which determines where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,12 +192,6 @@ impl Spec {
     #[must_use]
     pub const fn writes(&self) -> bool {
         self.flags & WRITE != 0
-    }
-
-    /// Returns whether the command needs peer protocol 12 on every member.
-    #[must_use]
-    pub const fn is_extended(&self) -> bool {
-        self.flags & EXTENDED != 0
     }
 
     /// Returns whether the command waits for data.

@@ -57,17 +57,6 @@ struct Peer {
     age: u32,
 }
 
-impl Report {
-    /// Returns the report of a node that shares only its address.
-    #[must_use]
-    pub fn of_listener(listener: Option<Listener>) -> Self {
-        Self {
-            listener,
-            ..Self::default()
-        }
-    }
-}
-
 impl Roster {
     /// Advances the time. `peers` has the other members, each with whether it is in this node's region.
     pub fn tick(&mut self, peers: impl IntoIterator<Item = (u64, bool)>) {

@@ -415,8 +415,7 @@ impl<'a> Db<'a> {
     }
 
     fn empty(&self, key: &Bytes, shape: Shape) -> Open<'_> {
-        Collection::new(shape, self.rows(key, shape, false))
-            .ordered_if(self.store().annotates_heads())
+        Collection::new(shape, self.rows(key, shape, false)).ordered()
     }
 
     fn rows(&self, key: &Bytes, shape: Shape, exists: bool) -> KeyRows<'_> {
@@ -565,10 +564,6 @@ impl Rows for KeyRows<'_> {
             self.create(Bytes::new())?;
         }
         Ok(self.db.store().set_element(&self.key, row, value)?)
-    }
-
-    fn may_divide(&self) -> bool {
-        self.db.store().has_long_elements()
     }
 
     fn reserve(&mut self, bytes: usize) -> Outcome<()> {

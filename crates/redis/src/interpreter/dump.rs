@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringwood_strong::program::ROW_WORK;
 
 use super::db::{Db, Expiry, Failure, Outcome, fail};
-use super::{expiry, streams};
+use super::streams;
 use crate::collection::{Element, Shape};
 use crate::command::args::{self, Options, SYNTAX};
 use crate::rdb::{self, Encoder, Item};
@@ -83,11 +83,8 @@ fn store(db: &Db<'_>, key: &Bytes, payload: &[u8]) -> Outcome<()> {
             Item::String(value) => string = Some(value),
             Item::Element(shape, one) => {
                 let (_, elements) = collection.get_or_insert((shape, Vec::new()));
-                if shape == Shape::Hash && one.expires_at().is_some() {
-                    expiry::require_for_fields(db)?;
-                    if one.has_expired(db.store().now()) {
-                        return Ok(());
-                    }
+                if shape == Shape::Hash && one.has_expired(db.store().now()) {
+                    return Ok(());
                 }
                 elements.push(one);
             }

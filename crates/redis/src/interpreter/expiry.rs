@@ -124,11 +124,3 @@ pub(super) fn describe(db: &Db<'_>, id: Id, expires_at: Option<Option<i64>>) -> 
         (Some(Some(time)), _) => time,
     })
 }
-
-/// Checks that every member of the cluster can store the expiry of a field.
-pub(super) fn require_for_fields(db: &Db<'_>) -> Outcome<()> {
-    match db.store().annotates_heads() {
-        true => Ok(()),
-        false => fail("ERR a TTL on a hash field needs Ringwood 0.17.0; finish the upgrade first"),
-    }
-}

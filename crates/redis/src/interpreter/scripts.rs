@@ -160,7 +160,7 @@ impl lua::Host for Commands<'_, '_> {
         };
         self.db.end_command();
         let is_flush = command.spec().id == Id::FlushDb;
-        if self.caller.is_audited || is_flush && self.caller.flush == Some(Flush::Reported) {
+        if self.caller.is_audited || is_flush && self.caller.flush == Flush::Reported {
             let memory =
                 self.trail
                     .borrow_mut()
@@ -229,7 +229,7 @@ impl Commands<'_, '_> {
         }
         let is_data = spec.scope != Scope::Connection && !script::is_call(command);
         match (spec.id, &args[1..]) {
-            (Id::FlushDb, _) if self.caller.flush == Some(Flush::Refused) => fail(
+            (Id::FlushDb, _) if self.caller.flush == Flush::Refused => fail(
                 "ERR the namespace is protected, so it cannot be flushed (NAMESPACE_PROTECTED, not applied)",
             ),
             (Id::Ping, []) => Ok(Reply::Status("PONG")),

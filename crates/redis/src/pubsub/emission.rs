@@ -12,8 +12,8 @@ use bytes::Bytes;
 use ringwood_wire::{Encoded, Writer, encoded_variants};
 
 const MARKER: u8 = 0;
-/// The class of the event that announces the expiry of a hash field. No letter selects it, so nodes of
-/// earlier releases ignore it. Its name is the remaining time in milliseconds, as 8 big-endian bytes.
+/// The class of the event that announces the expiry of a hash field. No letter selects it.
+/// Its name is the remaining time in milliseconds, as 8 big-endian bytes.
 const FIELD_EXPIRY: u8 = 0;
 
 /// An effect of a program that is published after the commit.

@@ -12,6 +12,7 @@ use ringwood_strong::program::{Halt, Head, Store};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 pub use self::string::STRING_PIECE_LEN;
+use super::patch::scratch_expiry;
 use crate::collection::stream::{Record, Stream};
 use crate::collection::{Collection, Damaged, Element, Rows, Shape, lifetime};
 use crate::element_limits::ElementLimits;
@@ -110,6 +111,28 @@ impl Part {
         self.write_keeping(store, key, kept_until)
     }
 
+    /// Like [`write`](Self::write), but builds the collection under a scratch key. The last part replaces
+    /// `key` with it.
+    pub(crate) fn write_hidden(
+        mut self,
+        store: &mut dyn Store,
+        key: &Bytes,
+        is_last: bool,
+    ) -> Result<bool, Halt> {
+        let scratch = store.scratch_key(key)?;
+        if !is_last {
+            let expiry = scratch_expiry(store);
+            self.expires_at = Some(expiry);
+            return self.write_keeping(store, &scratch, expiry);
+        }
+        let is_complete = self.write(store, &scratch)?;
+        // A collection that has expired meanwhile still replaces the key.
+        if is_complete && !store.rename(&scratch, key)? {
+            store.delete(key)?;
+        }
+        Ok(is_complete)
+    }
+
     fn write_keeping(
         self,
         store: &mut dyn Store,
@@ -122,8 +145,7 @@ impl Part {
         check_sizes(store, &self.elements)?;
         let mut collection = if self.offset == 0 {
             store.put(key, unfinished(self.kind))?;
-            let may_annotate = store.annotates_heads();
-            Collection::new(shape(self.kind)?, StoredRows { store, key }).ordered_if(may_annotate)
+            Collection::new(shape(self.kind)?, StoredRows { store, key }).ordered()
         } else {
             match store.get(key)?.filter(|head| head.kind == self.kind) {
                 Some(head) => open(store, key, &head)?,
@@ -266,10 +288,6 @@ impl Rows for StoredRows<'_> {
 
     fn set(&mut self, row: &[u8], value: Option<Bytes>) -> Result<(), Halt> {
         self.store.set_element(self.key, row, value)
-    }
-
-    fn may_divide(&self) -> bool {
-        self.store.has_long_elements()
     }
 }
 

@@ -16,6 +16,7 @@ use ringwood_wire::{Encoded, encoded_variants};
 
 use super::edit::Edit;
 use super::parts::{Part, PartRange, Restore};
+use super::patch::{PatchPage, PatchWrite};
 use super::read::{Answer, Digest, Read, joined_len};
 
 /// The first part of the code.
@@ -32,21 +33,21 @@ pub enum Request {
     ReadRows { key: Bytes, rows: Vec<Bytes> },
     /// Performs `reads`, until about 1 MiB is reached. The output has an entry for at least the first
     /// one: its answer, or nothing if that has the given digest. The holder of a claim of all keys
-    /// [stops the clock](Store::stop_clock) at `time`. It needs peer protocol 15.
+    /// [stops the clock](Store::stop_clock) at `time`.
     Fetch {
         reads: Vec<(Read, Option<Digest>)>,
         time: Option<UnixMillis>,
     },
     /// Applies `writes` if the answers to all `reads` have the given digests, and otherwise fails with
-    /// [`Error::Conflict`]. `time` is that of the fetches. It needs peer protocol 15.
+    /// [`Error::Conflict`]. `time` is that of the fetches.
     Commit {
         reads: Vec<(Read, Digest)>,
         writes: Vec<Write>,
         time: Option<UnixMillis>,
     },
-    /// Calls [`Store::census`] with `query`. It needs peer protocol 15.
+    /// Calls [`Store::census`] with `query`.
     Census { query: Query },
-    /// Calls [`Store::evict`] with `victims`. It needs peer protocol 15.
+    /// Calls [`Store::evict`] with `victims`.
     Evict { victims: Vec<Candidate> },
     /// Applies `writes` in order.
     Write { writes: Vec<Write> },
@@ -56,16 +57,29 @@ pub enum Request {
     /// Stores a `part` of the collection `key`. The output is false if the part does not continue
     /// the collection.
     WritePart { key: Bytes, part: Part },
-    /// Like `WritePart`, for a hash that must outlast its fields until a further part arrives. It needs
-    /// peer protocol 15.
+    /// Like `WritePart`, for a hash that must outlast its fields until a further part arrives.
     WriteEarlyPart { key: Bytes, part: Part },
-    /// Applies an `edit` to the collection `key`. The output is false if its expectation fails. It
-    /// needs peer protocol 12.
+    /// Applies an `edit` to the collection `key`. The output is false if its expectation fails.
     Edit { key: Bytes, edit: Edit },
     /// Stores some rows of a collection from a backup.
     Restore { restore: Restore },
-    /// Calls [`Store::clear_step`] with `start`, and outputs its result. It needs peer protocol 17.
+    /// Calls [`Store::clear_step`] with `start`, and outputs its result.
     ClearStep { start: Bytes },
+    /// Reads about `len_max` bytes of the rows of the collection `key` that follow the row `after`. The output
+    /// is an optional [`PatchPage`]. Like the following variants, it needs peer protocol 18.
+    ReadPatch {
+        key: Bytes,
+        after: Option<u64>,
+        len_max: u32,
+    },
+    /// Applies a patch to `key`. The output is false if it does not lead to the state that it names.
+    WritePatch { key: Bytes, write: PatchWrite },
+    /// Like `WritePart`, but readers see the old value of `key` until a part `is_last`.
+    WriteHiddenPart {
+        key: Bytes,
+        part: Part,
+        is_last: bool,
+    },
 }
 
 encoded_variants!(Request {
@@ -75,13 +89,16 @@ encoded_variants!(Request {
     4 => WritePart { key, part },
     5 => Restore { restore },
     16 => Edit { key, edit },
-    // Releases up to 0.16.0 use 20 for their own eviction.
+    // The tag 20 is retired.
     21 => Fetch { reads, time },
     22 => Commit { reads, writes, time },
     23 => Census { query },
     24 => Evict { victims },
     33 => WriteEarlyPart { key, part },
     40 => ClearStep { start },
+    41 => ReadPatch { key, after, len_max },
+    42 => WritePatch { key, write },
+    43 => WriteHiddenPart { key, part, is_last },
 });
 
 /// A call of the method of [`Store`] with the same name.
@@ -141,6 +158,7 @@ impl Request {
         let is_read_only = match self {
             Self::ReadRows { .. }
             | Self::ReadPart { .. }
+            | Self::ReadPatch { .. }
             | Self::Fetch { .. }
             | Self::Census { .. } => true,
             Self::Commit { writes, .. } => writes.is_empty(),
@@ -190,6 +208,15 @@ impl Request {
             Self::WriteEarlyPart { key, part } => {
                 return Ok(part.write_early(store, &key)?.to_vec());
             }
+            Self::WriteHiddenPart { key, part, is_last } => {
+                return Ok(part.write_hidden(store, &key, is_last)?.to_vec());
+            }
+            Self::ReadPatch {
+                key,
+                after,
+                len_max,
+            } => return Ok(PatchPage::read(store, &key, after, len_max as usize)?.to_vec()),
+            Self::WritePatch { key, write } => return Ok(write.apply(store, &key)?.to_vec()),
             Self::Fetch { reads, .. } => return Ok(fetch(store, &reads)?.to_vec()),
             Self::Commit { reads, writes, .. } => commit(store, &reads, writes)?,
             Self::ClearStep { start } => return Ok(store.clear_step(start)?.to_vec()),

@@ -43,10 +43,6 @@ pub struct Setting {
     pub value_len_max: usize,
     /// See [`Store::string_len_max`].
     pub string_len_max: usize,
-    /// See [`Store::annotates_heads`].
-    pub annotates_heads: bool,
-    /// See [`Store::has_long_elements`].
-    pub has_long_elements: bool,
     /// The time to live of keys that are put without one.
     pub default_ttl_ms: Option<u64>,
 }
@@ -264,16 +260,8 @@ impl Store for RemoteStore<'_> {
         self.setting.value_len_max
     }
 
-    fn annotates_heads(&self) -> bool {
-        self.setting.annotates_heads
-    }
-
     fn string_len_max(&self) -> usize {
         self.setting.string_len_max
-    }
-
-    fn has_long_elements(&self) -> bool {
-        self.setting.has_long_elements
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {

@@ -73,9 +73,7 @@ impl Shards {
             ttl_start: NOW,
             seed: 0,
             string_len_max: 0,
-            annotates_heads: true,
             value_len_max: 1000,
-            has_long_elements: false,
             default_ttl_ms: None,
         }
     }
@@ -128,6 +126,7 @@ fn record_of(head: Head) -> Record {
             kind: head.kind,
             id,
             elements_len: 0,
+            checksum: None,
         }),
         expires_at: head.expires_at,
         value: head.value,
@@ -348,8 +347,6 @@ fn long_element_takes_several_rows_and_frees_them() {
     (store.value_len_max, store.string_len_max) = (1000, long.len());
     let run = |store: &mut MemoryStore, line: &str| execute(store, &command(line)).unwrap();
     let push = format!("RPUSH l a {long}");
-    assert!(matches!(run(&mut store, &push), Reply::Error(_)));
-    store.has_long_elements = true;
     assert!(matches!(
         run(&mut store, &format!("{push}x")),
         Reply::Error(_)

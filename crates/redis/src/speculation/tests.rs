@@ -24,7 +24,7 @@ fn bound(source: &str, args: Vec<Bytes>) -> Command {
             time_ms: 600_000,
             memory: 16 << 20,
         },
-        flush: None,
+        flush: crate::script::Flush::Reported,
         realm: None,
         tracked: None,
     };

@@ -208,7 +208,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         let due = Instant::now() + limits.write_timeout;
         let reserved = self.reserved.as_ref().map_or(0, Reservation::len);
         let unreserved = self.output.remaining().saturating_sub(reserved);
-        // A leader of an older release builds replies of any size. They exist, so they are sent
+        // Replies can exceed their reservation. They exist, so they are sent
         // in any case, and their place in the queue for memory holds back further replies.
         let mut hold_memory = pin!(async {
             let _reservation = match unreserved {

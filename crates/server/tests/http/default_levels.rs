@@ -111,21 +111,3 @@ async fn read_and_write_levels_apply_separately() {
         assert_eq!(result(&mut client, request, &Value::Null).await, expected);
     }
 }
-
-#[tokio::test]
-async fn levels_are_rejected_until_every_member_supports_them() {
-    let members = cluster(3, ServerConfig::default()).await;
-    members[0].install(&Member::topology(&members, 3).limited_to(3));
-    let mut client = members[0].client().await;
-    let levels = json!({"write_consistency": "one"});
-    let new = json!({"name": "new", "policy": levels});
-    for (method, path, body) in [("POST", "", &new), ("PUT", "/default", &levels)] {
-        let refused = client
-            .json(method, &format!("/v1/namespaces{path}"), body)
-            .await;
-        assert_eq!(refused.code(), "UPGRADE_REQUIRED");
-    }
-    let removal = json!({"write_consistency": null});
-    let removed = client.json("PUT", "/v1/namespaces/default", &removal).await;
-    assert_eq!(removed.status, 200);
-}

@@ -32,18 +32,6 @@ start at zero when the node starts. A metric with labels has a sample only for t
 [Monitoring](../operations/monitoring.md) explains which metrics to alert on.
 ";
 
-/// Deprecated metrics and their replacements.
-const RENAMED: [(&str, &str); 2] = [
-    (
-        "ringwood_cluster_audit_age_seconds",
-        "ringwood_cluster_scrub_age_seconds",
-    ),
-    (
-        "ringwood_cluster_keys_mended_total",
-        "ringwood_cluster_keys_restored_total",
-    ),
-];
-
 /// A member heals between two scrapes, so the labels of this metric come from the standalone node.
 const HEALING: &str = "ringwood_healing_file";
 
@@ -81,21 +69,6 @@ async fn reference_page_lists_every_metric() {
     on_member.insert(TOKENS.to_owned(), scrape_token_in_use().await);
 
     assert!(on_member.keys().eq(&names), "a name is not a plain literal");
-    for (old, new) in RENAMED {
-        assert_eq!(on_member[old].value, on_member[new].value);
-        assert_eq!(on_member[old].kind, on_member[new].kind);
-        assert!(on_member[old].help.starts_with("Deprecated"));
-        assert!(on_member[old].help.contains(new));
-    }
-    for (name, family) in &on_member {
-        if let Some(stem) = name.strip_suffix("_milliseconds") {
-            let new = format!("{stem}_seconds");
-            assert!(
-                on_member.contains_key(&new) && family.help.contains(&new),
-                "{name}"
-            );
-        }
-    }
     for name in [
         "ringwood_build_info",
         "process_resident_memory_bytes",

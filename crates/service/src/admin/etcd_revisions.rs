@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_control::topology::{Command, Feature, Refused, Topology};
+use ringwood_control::topology::{Command, Refused, Topology};
 use ringwood_node::{EtcdRevisions, Namespace, RevisionMap};
 use ringwood_strong::model::Revision;
 use tokio::time::{sleep, timeout_at};
@@ -67,30 +67,20 @@ impl RevisionRegister<'_> {
     /// Returns the map of `namespace` that this node has last used. Another node may have extended it since.
     pub(crate) fn known(self, namespace: &Namespace) -> Option<Arc<RevisionMap>> {
         let lift = namespace.policy().etcd_lift;
-        if !self.0.node.supports(Feature::EtcdRevisions) {
-            return Some(Arc::new(RevisionMap::lifted(lift)));
-        }
         let maps = self.0.etcd_revisions.maps.load();
         maps.get(&(namespace.id().get(), lift)).cloned()
     }
 
-    /// Applies `change` atomically, and returns the result. That is `None` until the cluster has been upgraded.
+    /// Applies `change` atomically, and returns the result.
     ///
     /// The first call stores the register even without a change. It must precede anything that replaces a
-    /// namespace, because it records the revisions of an earlier release. `unused` is the name of a namespace
+    /// namespace, because it records the revisions that clients may have seen so far. `unused` is the name of a namespace
     /// that no client has used yet.
     ///
     /// # Errors
     /// Those of `change`, or a failure to read or store the register.
-    pub async fn update(
-        self,
-        unused: Option<&str>,
-        change: &Change<'_>,
-    ) -> Result<Option<EtcdRevisions>> {
+    pub async fn update(self, unused: Option<&str>, change: &Change<'_>) -> Result<EtcdRevisions> {
         static NODE: Caller = Caller::new(Principal::Anonymous, None, Protocol::Internal);
-        if !self.0.node.supports(Feature::EtcdRevisions) {
-            return Ok(None);
-        }
         let context = RequestContext {
             caller: &NODE,
             deadline: Deadline::after(TIMEOUT),
@@ -100,9 +90,7 @@ impl RevisionRegister<'_> {
         let updated = timeout_at(context.deadline.expires_at(), applied).await;
         let updated = updated.unwrap_or_else(|_| Err(undecided()));
         // A reservation that no client has seen has no effect.
-        updated
-            .map(Some)
-            .map_err(|error| error.with_outcome(Outcome::NotApplied))
+        updated.map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 
     async fn extend(self, namespace: &Namespace, revision: Revision) -> Result<Arc<RevisionMap>> {
@@ -173,7 +161,6 @@ impl RevisionRegister<'_> {
                     let (node, changing) = (backend.node.clone(), Arc::clone(&changing));
                     let write = spawn_blocking(move || {
                         let _changing = changing;
-                        node.enable_if_supported(Feature::EtcdRevisions)?;
                         node.set_local_register(NAME, &value)
                     });
                     write.await.map_err(|_| undecided())??;

@@ -2,7 +2,7 @@
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{HomeBody, HomeReply};
-use ringwood_control::topology::{Command, Feature, Home, HomeRefusal, Refused, RegionRefusal};
+use ringwood_control::topology::{Command, Home, HomeRefusal, Refused, RegionRefusal};
 use ringwood_node::{HomeChange, HomeObstacle, Policy};
 
 use super::commit::{commit, wait_for_peers};
@@ -19,8 +19,8 @@ impl Namespaces<'_> {
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, `OTHER_KIND`, `REGION_NOT_FOUND`, `NAMESPACE_INVALID`, `NO_LEADER` if a
-    /// shard cannot move without a loss, `UNAVAILABLE` if its best copy is unknown, `NODE_ALONE`,
-    /// `UPGRADE_REQUIRED` or `CLUSTER_UNDECIDED`.
+    /// shard cannot move without a loss, `UNAVAILABLE` if its best copy is unknown, `NODE_ALONE`
+    /// or `CLUSTER_UNDECIDED`.
     pub async fn set_home(
         self,
         context: &RequestContext<'_>,
@@ -81,7 +81,6 @@ impl Namespaces<'_> {
             let detail = "this node is standalone and has no regions, so a namespace has no home";
             return Err(ServiceError::new(Code::NodeAlone, detail));
         }
-        self.backend.node.require(Feature::Regions)?;
         let topology = ClusterSnapshot::take(self.backend).await?.topology;
         let home = Home::named(region, topology.regions());
         let home = home.ok_or(Refused::from(RegionRefusal::Unknown))?;

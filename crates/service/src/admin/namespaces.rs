@@ -10,15 +10,16 @@
 //! outlive a drop. [`Policy::tenant`] keeps them from the next namespace with that name (decision 145).
 
 mod etcd;
+mod mode_change;
+mod roles;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ring::digest::{SHA256, digest};
 use ringwood_api::error::{Code, Outcome, Reason};
 use ringwood_api::json::{DropReply, NamespaceList, NamespaceReply};
-use ringwood_control::topology::{Command, Feature, Generation, Home, Settings};
+use ringwood_control::topology::{Command, Generation, Home, Settings};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
@@ -30,6 +31,7 @@ use ringwood_strong::model::Revision;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
+use super::positions::Positions;
 use super::snapshot::ClusterSnapshot;
 use crate::admission::Deadline;
 use crate::backend::Backend;
@@ -38,10 +40,8 @@ use crate::error::{Result, ServiceError};
 use crate::guard::{Guard, Risk};
 use crate::runtime::Member;
 
-pub use etcd::ETCD_NAMESPACE;
-
-/// The built-in namespace that stores Redis scripts and functions.
-pub const SCRIPTS_NAMESPACE: &str = "redis-scripts";
+pub use mode_change::ModePlan;
+pub use ringwood_api::well_known::{ETCD_NAMESPACE, SCRIPTS_NAMESPACE};
 
 /// How often to check whether a committed change has reached the local catalog or the shards.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -89,7 +89,28 @@ impl<'a> Namespaces<'a> {
         _context: &RequestContext<'_>,
         namespace: &Namespace,
     ) -> NamespaceReply<Policy> {
-        self.reply(namespace, self.replication_factor().await)
+        let mut reply = [self.reply(namespace, self.replication_factor().await)];
+        self.add_progress(&mut reply).await;
+        let [reply] = reply;
+        reply
+    }
+
+    /// Describes every standby, with the progress of its feeder.
+    pub async fn standbys(self) -> Vec<NamespaceReply<Policy>> {
+        let mut all = self.backend.node.namespace_admin().all();
+        all.retain(|one| matches!(one.policy().role, ringwood_node::StoredRole::Standby { .. }));
+        if all.is_empty() {
+            return Vec::new();
+        }
+        let replicas = self.replication_factor().await;
+        let mut replies = Vec::from_iter(all.iter().map(|one| self.reply(one, replicas)));
+        self.add_progress(&mut replies).await;
+        replies
+    }
+
+    async fn add_progress(self, replies: &mut [NamespaceReply<Policy>]) {
+        let backend = self.backend;
+        Box::pin(Positions { backend }.add_progress(replies)).await;
     }
 
     /// Returns up to `limit` namespaces in name order, starting at `cursor`.
@@ -108,8 +129,10 @@ impl<'a> Namespaces<'a> {
             .namespaces
             .iter()
             .map(|namespace| self.reply(namespace, replicas));
+        let mut namespaces = Vec::from_iter(namespaces);
+        self.add_progress(&mut namespaces).await;
         Ok(NamespaceList {
-            namespaces: namespaces.collect(),
+            namespaces,
             cursor: page.cursor,
         })
     }
@@ -137,6 +160,7 @@ impl<'a> Namespaces<'a> {
         policy.serves_etcd = false;
         policy.etcd_lift = 0;
         policy.undrops = 0;
+        policy = policy.as_primary();
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {
             check_replicas(requested, replicas, self.backend.member().is_none())?;
@@ -311,7 +335,7 @@ impl<'a> Namespaces<'a> {
     pub fn new_tenant(self) -> Option<u64> {
         let node = &self.backend.node;
         let is_needed = node.namespace(SCRIPTS_NAMESPACE).is_ok() || node.has_trash();
-        (is_needed && node.supports(Feature::FunctionsById)).then(|| SystemRandom.next_u64())
+        is_needed.then(|| SystemRandom.next_u64())
     }
 
     /// Resolves the namespace of a Redis database. If none has this name, it creates a strong
@@ -325,7 +349,6 @@ impl<'a> Namespaces<'a> {
             Err(NodeError::NoSuchNamespace { .. }) => {}
             found => return Ok(found?),
         }
-        self.backend.node.require(Feature::Programs)?;
         let policy = Policy {
             mode: Mode::Strong,
             created_by: Some(Creator::Redis),
@@ -377,7 +400,7 @@ impl<'a> Namespaces<'a> {
                 found => found?,
             },
         };
-        context.caller.set_namespace(namespace.id());
+        let namespace = self.admit(context.caller, namespace)?;
         let family = |conflicts: ConflictPolicy| (conflicts.counts(), conflicts.has_sets());
         if family(namespace.policy().conflicts) == family(data_type.conflicts) {
             return Ok(namespace);
@@ -526,21 +549,19 @@ impl<'a> Namespaces<'a> {
                 serves_etcd: false,
                 etcd_lift: 0,
                 undrops: 0,
-                ..namespace.policy().clone()
+                ..namespace.policy().as_primary()
             },
             home: self.backend.node.namespace_admin().home(namespace.id()),
             shards: (namespace.policy().auto_split)
                 .then(|| self.backend.node.strong_layout(namespace).sharding.count()),
+            term: namespace.policy().term,
+            role: roles::describe_role(&namespace.policy().role),
+            progress: None,
         }
     }
 
-    /// Ids start from the same number in every data directory, so this also hashes the cluster's secret.
     fn uid(self, namespace: &Namespace) -> String {
-        let secret = self.backend.node.identity().cursor_secret();
-        let id = namespace.id().get().to_le_bytes();
-        let hash = digest(&SHA256, &[&b"namespace uid"[..], secret, &id].concat());
-        let start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-        format!("{:016x}", u64::from_be_bytes(*start))
+        format!("{:016x}", self.backend.node.namespace_uid(namespace.id()))
     }
 }
 

@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_api::error::Code;
-use ringwood_control::topology::{
-    self, Feature, NodeState, Partition, Refused, RegionRefusal, Topology,
-};
+use ringwood_control::topology::{self, NodeState, Partition, Refused, RegionRefusal, Topology};
 use ringwood_env::UnixMillis;
 use ringwood_node::{Cluster, NodeInfo, NodeReport, RepairBacklog, StartupBlocker};
 use ringwood_protocol::Time;
@@ -150,7 +148,7 @@ impl ClusterSnapshot {
     }
 
     /// Returns the names of the data nodes whose disks have no room for the trash, unless that is off. It
-    /// omits a node that does not respond within a second, and all peers until an upgrade is finished.
+    /// omits a node that does not respond within a second.
     pub async fn nodes_without_room_for_trash(&self, backend: &Backend) -> Vec<String> {
         if self.topology.trash().period_ms == 0 {
             return Vec::new();
@@ -297,7 +295,6 @@ async fn name_if_short_of_space(backend: &Backend, node: &topology::Node) -> Opt
         let work = move || Ok(local.lacks_room_for_trash());
         backend.run_blocking(&deadline, work).await.ok()?
     } else {
-        backend.node.require(Feature::TrashRoom).ok()?;
         let peers = backend.member()?.peers();
         let answer = peers.call(
             node.id,

@@ -106,12 +106,22 @@ impl<'a> Kv<'a> {
         let node = &self.backend.node;
         node.in_namespace(namespace.unwrap_or(DEFAULT_NAMESPACE), |namespace| {
             context.caller.set_namespace(namespace.id());
+            match &context.caller.term {
+                Some(term) => {
+                    drop(crate::admin::Namespaces::new(self.backend).in_term(namespace, term)?)
+                }
+                None => namespace.check_readable()?,
+            }
             let policy = namespace.policy();
             if policy.is_strong() {
-                return StartedGet::Strong(Arc::clone(namespace));
+                return Ok(StartedGet::Strong(Arc::clone(namespace)));
             }
-            StartedGet::Eventual(node.get(consistency.for_read(policy), namespace, key))
-        })
+            Ok(StartedGet::Eventual(node.get(
+                consistency.for_read(policy),
+                namespace,
+                key,
+            )))
+        })?
     }
 
     /// Stores a value.
@@ -162,7 +172,7 @@ impl<'a> Kv<'a> {
     /// Replaces the time to live of a key's values. A concurrent put or delete always wins.
     ///
     /// # Errors
-    /// `KEY_NOT_FOUND`, `UPGRADE_REQUIRED`, or the errors of [`Kv::put`].
+    /// `KEY_NOT_FOUND`, or the errors of [`Kv::put`].
     pub async fn expire(
         self,
         context: &RequestContext<'_>,

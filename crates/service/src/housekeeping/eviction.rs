@@ -1,7 +1,6 @@
 //! Keeps the namespaces that are caches within their storage quota.
 //!
-//! The node that leads the first shard of a cache runs its [`Evictor`]. While some member is too old to
-//! take part, each node instead evicts from the shards that it leads, within their part of the quota.
+//! The node that leads the first shard of a cache runs its [`Evictor`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use ringwood_control::topology::{Feature, GroupId, Span};
+use ringwood_control::topology::GroupId;
 use ringwood_node::Namespace;
 use ringwood_redis::remote;
 use ringwood_strong::cache::{Evictor, Goal};
@@ -86,11 +85,11 @@ async fn keep_within_quota(
         && led.borrow().iter().any(|group| group.namespace == id)
     {
         let sharding = backend.node.strong_layout(&cache).sharding;
-        let duty = Duty::find(backend, &cache, &sharding, &led.borrow());
-        let is_behind = match duty {
-            Some(duty) => {
+        let goal = own_goal(&cache, &sharding, &led.borrow());
+        let is_behind = match goal {
+            Some(goal) => {
                 rounds
-                    .next(backend, &cache.without_rate_limit(), &sharding, duty)
+                    .next(backend, &cache.for_maintenance(), &sharding, goal)
                     .await
             }
             None => {
@@ -106,37 +105,18 @@ async fn keep_within_quota(
     id
 }
 
-/// The shards of a cache from which this node evicts.
-struct Duty {
-    shards: Vec<ShardId>,
-    goal: Goal,
-}
-
-impl Duty {
-    fn find(backend: &Backend, cache: &Namespace, sharding: &Sharding, led: &Led) -> Option<Self> {
-        let leads = |shard: &ShardId| {
-            led.contains(&GroupId {
-                namespace: cache.id(),
-                shard: shard.get(),
-            })
-        };
-        let mut shards = Vec::from_iter(sharding.shards());
-        let mut goal = Goal {
-            bytes_max: cache.policy().cache_bytes()?,
-            is_volatile: cache.policy().evict_volatile,
-            has_chunks: cache.has_chunks(),
-        };
-        if backend.node.supports(Feature::SharedEviction) {
-            return leads(&sharding.first()).then_some(Self { shards, goal });
-        }
-        shards.retain(leads);
-        let part = |&shard: &ShardId| match *sharding.span(shard)? {
-            Span::Hash { first, last } => Some(goal.bytes_max >> (last - first).leading_zeros()),
-            Span::Range { .. } => None,
-        };
-        goal.bytes_max = shards.iter().map(part).sum::<Option<u64>>()?;
-        Some(Self { shards, goal })
-    }
+/// Returns the goal of a cache if this node must evict from it, because it leads the first shard.
+fn own_goal(cache: &Namespace, sharding: &Sharding, led: &Led) -> Option<Goal> {
+    let first = GroupId {
+        namespace: cache.id(),
+        shard: sharding.first().get(),
+    };
+    let goal = Goal {
+        bytes_max: cache.policy().cache_bytes()?,
+        is_volatile: cache.policy().evict_volatile,
+        has_chunks: cache.has_chunks(),
+    };
+    led.contains(&first).then_some(goal)
 }
 
 /// The state of one cache between its rounds.
@@ -154,13 +134,10 @@ impl Rounds {
         backend: &Backend,
         cache: &Namespace,
         sharding: &Sharding,
-        duty: Duty,
+        goal: Goal,
     ) -> bool {
         self.failed.retain(|_, until| Instant::now() < *until);
-        let queries = self
-            .evictor
-            .begin(duty.goal, sharding, &duty.shards)
-            .into_iter();
+        let queries = self.evictor.begin(goal, sharding).into_iter();
         let requests = queries.map(|(shard, query)| (shard, remote::Request::Census { query }));
         let censuses = self.call_all(backend, cache, requests.collect()).await;
         let plan = self.evictor.plan(censuses);

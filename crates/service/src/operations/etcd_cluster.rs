@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ringwood_control::topology::{Command, Feature};
+use ringwood_control::topology::Command;
 use ringwood_node::{Cluster, Namespace};
 use ringwood_protocol::view::ViewNode;
 use ringwood_strong::client::Request;
@@ -230,8 +230,7 @@ impl<'a> EtcdCluster<'a> {
         if urls.remove(&self.member_id()) == own {
             return Some(());
         }
-        let node = &self.backend.node;
-        let view = node.view().filter(|_| node.supports(Feature::Etcd))?;
+        let view = self.backend.node.view()?;
         urls.retain(|&id, _| view.nodes().iter().any(|node| node.id.get() == id));
         urls.extend(own.map(|url| (self.member_id(), url)));
         let command = Command::SetRegister {
@@ -279,7 +278,7 @@ impl<'a> EtcdCluster<'a> {
     async fn ask(self, nodes: &[ViewNode]) {
         let mut asks = Vec::new();
         for node in nodes {
-            if node.id != self.me() && self.backend.node.supports(Feature::Etcd) {
+            if node.id != self.me() {
                 asks.push(self.ask_peer(node.id));
             }
         }

@@ -13,6 +13,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::human::exact_time;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{Namespace, Put, Scan, Ttl};
+use ringwood_redis::remote::PatchWrite;
 use ringwood_strong::client::{LockRequest, WatchCursor};
 use ringwood_strong::model::{
     self, Expiry, KeyRange, LeaseId, OpResult, Revision, Verdict, limits,
@@ -20,12 +21,11 @@ use ringwood_strong::model::{
 
 use super::targets;
 use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
-use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::data::{
     CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, KeyState, LeaseState,
-    LeaseTarget, PastMoment, PastPage, PastTime, Requirement, Revert, RevertStep, Strong,
-    StrongWrite, Versions, Watch, WatchStep,
+    LeaseTarget, PastMoment, PastPage, PastTime, Requirement, Revert, RevertStep, RowRange,
+    RowsPage, Strong, StrongWrite, Versions, Watch, WatchStep,
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::{Guarded, Pass};
@@ -43,21 +43,12 @@ const LEASE_ID_ATTEMPTS: u8 = 8;
 pub struct GuardedStrong<'a> {
     guarded: Guarded<'a, Strong<'a>>,
     namespace: &'a Arc<Namespace>,
-    backups: &'a LedgerRegister,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
 impl<'a> GuardedStrong<'a> {
-    pub(crate) fn new(
-        guarded: Guarded<'a, Strong<'a>>,
-        namespace: &'a Arc<Namespace>,
-        backups: &'a LedgerRegister,
-    ) -> Self {
-        Self {
-            guarded,
-            namespace,
-            backups,
-        }
+    pub(crate) fn new(guarded: Guarded<'a, Strong<'a>>, namespace: &'a Arc<Namespace>) -> Self {
+        Self { guarded, namespace }
     }
 
     /// Returns the namespace.
@@ -103,15 +94,11 @@ impl<'a> GuardedStrong<'a> {
             .is_some_and(|cursor| strong.is_across_restore(cursor));
         let events = strong.watch(context, watch, wait);
         let mut page = gate.while_valid(principal, events).await.flatten();
-        let is_dropped = page
-            .as_ref()
-            .is_err_and(|error| error.code() == Code::NamespaceNotFound);
         let is_refused = page
             .as_ref()
             .is_err_and(|error| error.code() == Code::Unauthorized);
         let is_replaced = !is_refused && (is_outdated || self.namespace.is_replaced());
-        if is_replaced || (is_dropped && Box::pin(self.backups.replaces(self.namespace.id())).await)
-        {
+        if is_replaced {
             let detail = format!(
                 "a restore has replaced namespace {:?} and its history; scan the keys again, \
                  and start a new watch",
@@ -240,11 +227,43 @@ impl<'a> GuardedStrong<'a> {
         context: &RequestContext<'_>,
         key: Bytes,
         part: CollectionPart,
+        is_atomic: bool,
         write: StrongWrite,
     ) -> Result<Committed<OpResult>> {
         let (strong, pass) = self.enter(context, Operation::CollectionPut, [Extent::Key(&key)])?;
         let write = own_write(context, write);
-        pass.finish(strong.put_elements(context, key, part, write).await)
+        pass.finish(
+            strong
+                .put_elements(context, key, part, is_atomic, write)
+                .await,
+        )
+    }
+
+    /// Runs [`Strong::read_patch`].
+    pub async fn read_patch(
+        self,
+        context: &RequestContext<'_>,
+        key: &Bytes,
+        range: &RowRange,
+    ) -> Result<Option<RowsPage>> {
+        let (strong, pass) = self.enter(context, Operation::CollectionGet, [Extent::Key(key)])?;
+        pass.finish(strong.read_patch(context, key, range).await)
+    }
+
+    /// Runs [`Strong::write_patch`]. A move also needs the right to write the key that it removes.
+    pub async fn write_patch(
+        self,
+        context: &RequestContext<'_>,
+        key: &Bytes,
+        patch: PatchWrite,
+        write: StrongWrite,
+    ) -> Result<Committed<OpResult>> {
+        let moved_from = patch.moved_from.clone();
+        let keys = [key].into_iter().chain(&moved_from);
+        let extents = Vec::from_iter(keys.map(|key| Extent::Key(key)));
+        let (strong, pass) = self.enter(context, Operation::CollectionPut, extents)?;
+        let write = own_write(context, write);
+        pass.finish(strong.write_patch(context, key, patch, write).await)
     }
 
     /// Runs [`Strong::edit_element`].

@@ -197,13 +197,6 @@ impl Peers {
         })
     }
 
-    /// Returns whether the latest connection to a node had a protocol version with this kind of
-    /// message. It is `false` until the first connection for the kind's class is established.
-    pub fn supports(&self, node: NodeId, kind: Kind) -> bool {
-        let node = self.node(node);
-        node.is_some_and(|node| kind.is_known_in(node.link(kind).version()))
-    }
-
     /// Returns whether the link for this kind of message is reconnecting or silent.
     pub(crate) fn is_down(&self, node: NodeId, kind: Kind) -> bool {
         self.node(node)
@@ -235,9 +228,6 @@ impl Peers {
     /// Pairs each peer whose link is down with a node that may reach it: its current detour, or else
     /// a random peer whose link is up.
     pub(super) fn detour_candidates(&self) -> Vec<(NodeId, NodeId)> {
-        if !self.config.floor.guarantees(Kind::RelayRequest) {
-            return Vec::new();
-        }
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         let links = || nodes.iter().map(|(&id, node)| (id, node.reachability()));
         let random = || {

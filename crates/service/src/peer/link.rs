@@ -4,7 +4,6 @@
 //! fails all outstanding requests and reconnects with exponential backoff. It never resends a
 //! request (`peers-1`). It stops reconnecting when the link has been unused for a minute.
 
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -40,8 +39,6 @@ pub(super) struct Link {
     numbering: Mutex<()>,
     /// Limits the bytes in the queue.
     memory: QueueMemory,
-    /// The protocol version of the latest connection, or 0 before the first.
-    version: Arc<AtomicU16>,
     pub(super) reachability: Arc<Reachability>,
     task: AbortHandle,
 }
@@ -68,11 +65,9 @@ impl Link {
     ) -> Self {
         let calls = Arc::new(Calls::default());
         let (queue, outgoing) = mpsc::unbounded_channel();
-        let version = Arc::<AtomicU16>::default();
         let reachability = Arc::<Reachability>::default();
         let task = LinkTask {
             reachability: Arc::clone(&reachability),
-            version: Arc::clone(&version),
             config,
             node,
             address,
@@ -84,7 +79,6 @@ impl Link {
         Self {
             calls,
             queue,
-            version,
             reachability,
             numbering: Mutex::default(),
             memory,
@@ -133,11 +127,6 @@ impl Link {
         }
     }
 
-    /// Returns the protocol version of the latest connection, or 0 before the first.
-    pub(super) fn version(&self) -> u16 {
-        self.version.load(Relaxed)
-    }
-
     /// Queues a one-way message, or drops it if the queue is full.
     pub(super) fn send_one_way(&self, kind: Kind, payload: Vec<u8>) {
         if payload.len() > Frame::PAYLOAD_LEN_MAX {
@@ -173,7 +162,6 @@ struct LinkTask {
     node: NodeId,
     address: Arc<str>,
     calls: Arc<Calls>,
-    version: Arc<AtomicU16>,
     reachability: Arc<Reachability>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// The last time at which the link was connected or a message was queued.
@@ -288,7 +276,6 @@ impl LinkTask {
             mut write,
             peer,
         } = connection;
-        self.version.store(peer.version, Relaxed);
         self.reachability.set_up();
         let keepalive = Keepalive::new(
             Arc::clone(&incoming.received),

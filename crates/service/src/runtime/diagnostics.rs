@@ -6,9 +6,9 @@
 //! # Format
 //! ```text
 //! DiagnosticsRequest  1 stats: seconds varint | 2 events: limit varint, optional node name
-//!                     | 3 sizes (peer protocol 13): namespace names, ascending partitions
-//!                     | 4 etcd URL (peer protocol 16) | 5 findings (peer protocol 17)
-//!                     | 9 shortage of space (peer protocol 17), whose report is a boolean
+//!                     | 3 sizes: namespace names, ascending partitions
+//!                     | 4 etcd URL | 5 findings
+//!                     | 9 shortage of space, whose report is a boolean
 //! DiagnosticsReport   bytes: a `NodeStats`, a list of `EventRow`, a list of `SizeSample`, an optional URL
 //!                     or an optional list of `Finding`, as JSON
 //! ```

@@ -99,14 +99,6 @@ impl Fault {
         faults
     }
 
-    /// Returns whether only members with `Feature::SelfHealing` can decode this fault.
-    pub(super) const fn needs_healing_feature(&self) -> bool {
-        matches!(
-            self,
-            Self::Damage { .. } | Self::RepeatedDamage { .. } | Self::StoreAside
-        )
-    }
-
     fn of_disk(disk: &DiskMonitor) -> Option<Self> {
         match disk.condition() {
             DiskCondition::Healthy => None,

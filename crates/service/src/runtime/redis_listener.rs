@@ -26,14 +26,12 @@ const ISSUER_MASK: u64 = 0xff;
 /// A question to the Redis listener of another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RedisRequest {
-    /// Asks for the address to which the listener is bound.
-    Address,
     /// Asks for the position of a cursor.
     Cursor { namespace: NamespaceId, cursor: u64 },
 }
 
+// The tags 1 and 7 are retired.
 encoded_variants!(RedisRequest {
-    1 => Address {},
     2 => Cursor { namespace, cursor },
 });
 
@@ -43,21 +41,7 @@ impl RpcRequest for RedisRequest {
     const ANSWER: Kind = Kind::RedisResponse;
 }
 
-/// Asks a listener for its [`Report`]. It has the kind of a [`RedisRequest`], and needs peer protocol 15.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum RosterRequest {
-    Report,
-}
-
-encoded_variants!(RosterRequest { 7 => Report {} });
-
-impl RpcRequest for RosterRequest {
-    type Answer = Report;
-    const KIND: Kind = Kind::RedisRequest;
-    const ANSWER: Kind = Kind::RedisResponse;
-}
-
-/// Like [`RosterRequest`], and also asks for the further listeners. It needs peer protocol 16.
+/// Asks a listener for its [`Report`] and its further listeners. It has the kind of a [`RedisRequest`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RolesRequest {
     Report,
@@ -96,10 +80,7 @@ impl RedisListener {
             let roster = self.roster();
             return Some((roster.report().clone(), roster.roles.clone()).to_vec());
         }
-        Some(match RosterRequest::decode(request) {
-            Ok(RosterRequest::Report) => self.roster().report().to_vec(),
-            Err(_) => self.answer(RedisRequest::decode(request).ok()?).to_vec(),
-        })
+        Some(self.answer(RedisRequest::decode(request).ok()?).to_vec())
     }
 
     pub(crate) fn roster(&self) -> MutexGuard<'_, Roster> {
@@ -107,10 +88,8 @@ impl RedisListener {
     }
 
     pub(crate) fn answer(&self, request: RedisRequest) -> Option<String> {
-        match request {
-            RedisRequest::Address => self.address.get().map(SocketAddr::to_string),
-            RedisRequest::Cursor { namespace, cursor } => self.cursors().resume(namespace, cursor),
-        }
+        let RedisRequest::Cursor { namespace, cursor } = request;
+        self.cursors().resume(namespace, cursor)
     }
 
     fn cursors(&self) -> MutexGuard<'_, Table> {

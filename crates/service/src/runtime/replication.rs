@@ -352,13 +352,7 @@ async fn call_alone(
 ) -> Result<ReplyEnvelope, Failure> {
     // After a restart of the peer, the request link may reconnect first.
     let is_bulk = request.bulk_work().is_some()
-        && peers.version_floor().guarantees(Kind::BulkReplica)
         && (!peers.is_down(to, Kind::BulkReplica) || peers.is_down(to, Kind::TimedReplica));
-    if !is_bulk && !peers.supports(to, Kind::TimedReplica) {
-        let payload = request.to_vec();
-        drop(request);
-        return peers.call_encoded::<PeerRequest>(to, payload, until).await;
-    }
     let terms = RequestTerms::new(until.saturating_duration_since(Instant::now()), coordinator);
     let payload = TimedRequest {
         terms,
@@ -393,22 +387,20 @@ mod tests {
     async fn request_to_a_frozen_peer_releases_its_value_while_it_waits() {
         let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let peers = peers_of(config(1, 7, None), frozen.local_addr().unwrap());
-        for version in [1, 11] {
-            peers.version_floor().raise(version);
-            let value = Bytes::from(vec![0; 1 << 20]);
-            let request = PeerRequest::Key(KeyRequest {
-                epoch: Epoch::new(1),
-                namespace: NamespaceId::new(1),
-                key: "k".into(),
-                request: ReplicaRequest::Store {
-                    record: value.clone(),
-                    deadline: None,
-                },
-            });
-            let until = Instant::now() + Duration::from_secs(600);
-            let mut call = Box::pin(call_alone(&peers, 0, SERVER, request, until));
-            assert!(call.as_mut().now_or_never().is_none());
-            assert!(value.is_unique());
-        }
+        let value = Bytes::from(vec![0; 1 << 20]);
+        let request = PeerRequest::Key(KeyRequest {
+            epoch: Epoch::new(1),
+            namespace: NamespaceId::new(1),
+            key: "k".into(),
+            request: ReplicaRequest::Store {
+                record: value.clone(),
+                deadline: None,
+            },
+            term: 0,
+        });
+        let until = Instant::now() + Duration::from_secs(600);
+        let mut call = Box::pin(call_alone(&peers, 0, SERVER, request, until));
+        assert!(call.as_mut().now_or_never().is_none());
+        assert!(value.is_unique());
     }
 }

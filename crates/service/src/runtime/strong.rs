@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ringwood_control::topology::{Command, Feature, GroupId};
+use ringwood_control::topology::{Command, GroupId};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Fetch;
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
@@ -191,10 +191,7 @@ impl StrongRuntime {
     ) -> usize {
         // A rate limit admits or refuses a program as a whole.
         let policy = namespace.policy();
-        if !policy.is_strong()
-            || policy.requests_per_second.is_some()
-            || !self.node.supports(Feature::Programs)
-        {
+        if !policy.is_strong() || policy.requests_per_second.is_some() {
             return 0;
         }
         let (sharding, mut count) = (self.node.strong_layout(namespace).sharding, 0);

@@ -143,11 +143,6 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.keys_mended,
         ),
         (
-            "ringwood_cluster_keys_mended_total",
-            "Deprecated: use ringwood_cluster_keys_restored_total, which has the same value.",
-            counts.keys_mended,
-        ),
-        (
             "ringwood_lww_discarded_total",
             "Replicated last-write-wins writes discarded because this replica held a later version.",
             counts.writes_discarded,
@@ -164,7 +159,8 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
         ),
         (
             "ringwood_requests_blocked_total",
-            "Requests that could not be served from memory and waited for the disk.",
+            "Times that a request to an eventual namespace could not be served from memory and waited for the \
+             disk. In a cluster, each replica counts its own waits.",
             counts.requests_blocked,
         ),
         (

@@ -61,16 +61,12 @@ struct Tracked {
 }
 
 impl Evictor {
-    /// Begins a round for the ascending `shards`. Returns each one with the query for its census.
-    pub fn begin(
-        &mut self,
-        goal: Goal,
-        sharding: &Sharding,
-        shards: &[ShardId],
-    ) -> Vec<(ShardId, Query)> {
-        if !self.shards.keys().eq(shards) || goal.is_volatile != self.goal.is_volatile {
+    /// Begins a round for all shards. Returns each one with the query for its census.
+    pub fn begin(&mut self, goal: Goal, sharding: &Sharding) -> Vec<(ShardId, Query)> {
+        let shards = Vec::from_iter(sharding.shards());
+        if !self.shards.keys().eq(&shards) || goal.is_volatile != self.goal.is_volatile {
             let earlier = mem::take(self).shards;
-            for &shard in shards {
+            for &shard in &shards {
                 // Keys keep their revisions in a split.
                 let ancestor = sharding.lineage(shard).find_map(|one| earlier.get(&one));
                 self.shards.entry(shard).or_default().timeline =

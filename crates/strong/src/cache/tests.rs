@@ -90,8 +90,7 @@ impl Cache {
     }
 
     fn round(&mut self) -> bool {
-        let ids = Vec::from_iter(self.sharding.shards());
-        let mut asked = self.evictor.begin(self.goal, &self.sharding, &ids);
+        let mut asked = self.evictor.begin(self.goal, &self.sharding);
         asked.retain(|(id, _)| !self.shards[id].is_down);
         let censuses = asked
             .into_iter()

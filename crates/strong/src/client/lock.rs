@@ -9,17 +9,14 @@
 //!    grants nothing by itself; it only starts the next attempt.
 //!
 //! The position in the queue belongs to the lease, so a client that repeats its request keeps it.
-//!
-//! During an upgrade, some members may have no wait queues. The waiters then watch the key and race
-//! for it.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringwood_protocol::Time;
 
 use crate::model::{
-    Error, KeyRange, OpResult, Operation, QueueRequest, Transaction, Verdict, Waiter, WaiterId,
-    Want,
+    Error, OpResult, Operation, QueueRequest, Transaction, Verdict, Waiter, WaiterId, Want,
 };
 use crate::shard::{ShardRequest, ShardResponse};
 
@@ -29,7 +26,7 @@ use super::{Call, Outcome, rules};
 
 /// The longest time between two attempts. It bounds how late a waiter learns that its own lease has
 /// ended, or that the replica at which it waits is cut off.
-const WATCH_MAX: Duration = Duration::from_secs(1);
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The time between two attempts if the shard refuses the wait, as when its queues are full.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,9 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct LockWait {
     pub(super) layout: Layout,
     attempt: Transaction,
-    key: KeyRange,
-    /// `None` if the cluster has no wait queues.
-    waiter: Option<Waiter>,
+    key: Bytes,
+    waiter: Waiter,
     wait_until: Time,
     stage: Stage,
 }
@@ -48,8 +44,8 @@ pub(super) struct LockWait {
 #[derive(Debug)]
 enum Stage {
     Trying,
-    /// The wait for the turn or for a change is running. The verdict is that of the latest attempt.
-    Watching(Verdict),
+    /// The wait for the turn is running. The verdict is that of the latest attempt.
+    Queued(Verdict),
     Sleeping(Time),
 }
 
@@ -59,7 +55,6 @@ impl LockWait {
         layout: &Layout,
         request: LockRequest,
         deadline: Time,
-        has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         let LockRequest {
@@ -67,16 +62,20 @@ impl LockWait {
             lease,
             value,
             wait,
+            term,
         } = request;
         let mut lock = Self {
             layout: layout.clone(),
-            key: KeyRange::key(key.clone()),
-            waiter: has_queues.then(|| Waiter {
+            key: key.clone(),
+            waiter: Waiter {
                 id: WaiterId::of_lock(&key, lease),
                 keys: vec![key.clone()],
                 want: Want::Absent,
-            }),
-            attempt: Transaction::of(Operation::Lock { key, lease, value }),
+            },
+            attempt: Transaction {
+                term,
+                ..Transaction::of(Operation::Lock { key, lease, value })
+            },
             wait_until: end_of_wait(now, wait, deadline),
             stage: Stage::Trying,
         };
@@ -94,16 +93,16 @@ impl LockWait {
     ) -> Option<Outcome> {
         let may_wait = now < self.wait_until;
         match (&self.stage, result) {
-            (Stage::Watching(_), Ok(ShardResponse::Turn { has_come: true })) => self.wake(calls),
-            (Stage::Watching(busy), _) if !may_wait => {
+            (Stage::Queued(_), Ok(ShardResponse::Turn { has_come: true })) => self.wake(calls),
+            (Stage::Queued(busy), _) if !may_wait => {
                 return Some(Ok(Response::Verdict(busy.clone())));
             }
-            (Stage::Watching(_), Ok(_)) | (_, Err(Error::Moved)) => self.wake(calls),
-            (Stage::Watching(_), Err(_)) => {
+            (Stage::Queued(_), Ok(_)) | (_, Err(Error::Moved)) => self.wake(calls),
+            (Stage::Queued(_), Err(_)) => {
                 self.stage = Stage::Sleeping(now.after(POLL_INTERVAL).min(self.wait_until));
             }
             (_, Ok(ShardResponse::Verdict { verdict })) => match verdict.results[..] {
-                [OpResult::Busy { .. }] if may_wait => self.watch(now, verdict, calls),
+                [OpResult::Busy { .. }] if may_wait => self.enqueue(now, verdict, calls),
                 _ => return Some(Ok(Response::Verdict(verdict))),
             },
             (_, Ok(_)) => return Some(Err(Error::OutcomeUnknown)),
@@ -126,25 +125,16 @@ impl LockWait {
         }
     }
 
-    fn watch(&mut self, now: Time, busy: Verdict, calls: &mut Vec<Call>) {
-        let wait_ms = millis_until(now, now.after(WATCH_MAX).min(self.wait_until));
-        let request = match self.waiter.clone() {
-            Some(waiter) => ShardRequest::Queue {
-                request: QueueRequest::Wait { waiter, wait_ms },
-            },
-            None => ShardRequest::Events {
-                range: self.key.clone(),
-                after: Some(busy.revision),
-                len_max: 1,
-                wait_ms,
-            },
-        };
-        self.call(request, calls);
-        self.stage = Stage::Watching(busy);
+    fn enqueue(&mut self, now: Time, busy: Verdict, calls: &mut Vec<Call>) {
+        let wait_ms = millis_until(now, now.after(QUEUE_WAIT_MAX).min(self.wait_until));
+        let waiter = self.waiter.clone();
+        let request = QueueRequest::Wait { waiter, wait_ms };
+        self.call(ShardRequest::Queue { request }, calls);
+        self.stage = Stage::Queued(busy);
     }
 
     fn call(&self, request: ShardRequest, calls: &mut Vec<Call>) {
-        let shard = self.layout.sharding.of_key(&self.key.start);
+        let shard = self.layout.sharding.of_key(&self.key);
         calls.push(Call { shard, request });
     }
 }

@@ -59,7 +59,7 @@ impl Running {
     fn start(layout: &Layout, request: Request) -> Result<Self, Error> {
         let (now, mut calls) = (Time::ZERO, Vec::new());
         let deadline = now.after(Duration::from_secs(60));
-        let client = Client::start(now, layout, request, deadline, false, &mut calls)?;
+        let client = Client::start(now, layout, request, deadline, &mut calls)?;
         Ok(Self { client, now, calls })
     }
 
@@ -124,6 +124,7 @@ fn wait_for_lock(seconds: u64) -> Running {
         lease: LeaseId::new(1),
         value: Bytes::new(),
         wait: Duration::from_secs(seconds),
+        term: 0,
     };
     Running::start(&layout(1), Request::Lock(request)).unwrap()
 }
@@ -132,31 +133,20 @@ const BUSY: OpResult = OpResult::Busy {
     token: Revision::new(3),
 };
 
-fn no_events() -> Result<ShardResponse, Error> {
-    Ok(ShardResponse::Events {
-        events: Vec::new(),
-        through: Revision::new(4),
-    })
-}
+const NOT_YET: ShardResponse = ShardResponse::Turn { has_come: false };
 
 #[test]
-fn lock_waiter_without_queues_tries_again_after_a_watch_or_a_pause() {
+fn lock_waiter_tries_again_after_a_wait_in_the_queue_or_a_pause() {
     let mut running = wait_for_lock(5);
     let attempt = running.take_calls();
-    for has_history in [true, false] {
+    for is_queued in [true, false] {
         assert_eq!(running.respond(A, results(vec![BUSY])), None);
-        let watch = running.take_calls().remove(0).request;
-        assert!(
-            matches!(watch, ShardRequest::Events { range, .. } if range == KeyRange::key(key(A)))
-        );
-        if has_history {
-            assert_eq!(running.respond(A, no_events()), None);
+        let wait = running.take_calls().remove(0).request;
+        assert!(matches!(wait, ShardRequest::Queue { .. }));
+        if is_queued {
+            assert_eq!(running.respond(A, Ok(NOT_YET)), None);
         } else {
-            let floor = Revision::new(4);
-            assert_eq!(
-                running.respond(A, Err(Error::HistoryCompacted { floor })),
-                None
-            );
+            assert_eq!(running.respond(A, Err(Error::NoLeader)), None);
             assert_eq!((running.calls.len(), running.wake()), (0, None));
         }
         assert_eq!(running.take_calls(), attempt);
@@ -174,7 +164,7 @@ fn lock_waiter_reports_the_holder_when_its_wait_ends() {
     let mut running = wait_for_lock(1);
     assert_eq!(running.respond(A, results(vec![BUSY])), None);
     running.now = running.now.after(Duration::from_secs(1));
-    assert_eq!(running.respond(A, no_events()), busy);
+    assert_eq!(running.respond(A, Ok(NOT_YET)), busy);
 }
 
 #[test]

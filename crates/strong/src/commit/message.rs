@@ -76,14 +76,14 @@ pub enum Message {
         index: Revision,
     },
     /// Asks a child to log the encoded `effects` together with its new, encoded
-    /// [`origin`](crate::format::Origin). It needs peer protocol 13.
+    /// [`origin`](crate::format::Origin).
     Import { origin: Bytes, effects: Bytes },
     /// The response of the child `from` to an import. It has no `receipt` if the child's disk is full.
     Imported {
         from: ShardId,
         receipt: Option<Receipt>,
     },
-    /// Like `Import`, with a `step` of a load that the child takes first. It needs peer protocol 15.
+    /// Like `Import`, with a `step` of a load that the child takes first.
     LoadImport {
         origin: Bytes,
         effects: Bytes,

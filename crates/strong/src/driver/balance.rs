@@ -111,9 +111,7 @@ impl Driver {
             health.peers.get(&node) >= Some(&healthy_ticks)
                 && health.latencies.is_faster(self.now, node)
         });
-        self.handles_partial_failures
-            && 2 * faster.count() > self.voters(group).count()
-            && !is_planted(Plant::SlowLeaderStays)
+        2 * faster.count() > self.voters(group).count() && !is_planted(Plant::SlowLeaderStays)
     }
 
     /// Returns the voters of the group's target, the preferred leader first.

@@ -37,8 +37,6 @@ pub(super) struct Clients {
     splits: Splits,
     /// The calls of the latest step. The list is kept to reuse its memory.
     new_calls: Vec<Call>,
-    /// Whether every member of the cluster supports wait queues.
-    pub(super) has_queues: bool,
     /// The outcomes for the callers.
     pub(super) outcomes: Vec<(ClientId, Outcome)>,
     /// The lane of the client, for each call that this lane runs for another one.
@@ -91,7 +89,6 @@ impl Clients {
             watches: Watches::default(),
             splits: Splits::default(),
             new_calls: Vec::new(),
-            has_queues: false,
             outcomes: Vec::new(),
             foreign: IdMap::default(),
             mail: Vec::new(),
@@ -111,9 +108,7 @@ impl Clients {
             deadline,
             on_outage,
         } = request;
-        let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
-        let started =
-            Client::start_at(home, now, &layout, request, deadline, has_queues, new_calls);
+        let started = Client::start_at(home, now, &layout, request, deadline, &mut self.new_calls);
         let client = match started {
             Ok(client) => client,
             Err(error) => return self.outcomes.push((id, Err(error))),

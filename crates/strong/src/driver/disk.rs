@@ -84,7 +84,7 @@ impl Driver {
     pub(super) fn report_latency(&mut self, health: &Health) {
         let (pending, is_first) = (self.writer.pending_for(self.now), self.lane.is_first());
         let latency = (health.latencies.report(pending)).filter(|&one| is_first || one == pending);
-        let Some(latency) = latency.filter(|_| self.handles_partial_failures) else {
+        let Some(latency) = latency else {
             return;
         };
         let millis = latency.as_millis().try_into().unwrap_or(u64::MAX);

@@ -21,7 +21,7 @@ use crate::model::{CollectionId, Revision};
 
 const MOVED_PREFIX: &[u8] = b"moved";
 
-/// Makes every replica keep the entries that the next backup will read. It needs peer protocol 17.
+/// Makes every replica keep the entries that the next backup will read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BackupHold {
     /// The entries after this revision stay. It is the base of the backup, which may yet fail.

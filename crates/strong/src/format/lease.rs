@@ -60,7 +60,7 @@ impl LeaseRow {
 /// The rules that a lease got when it was granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseKind {
-    /// Granted before peer protocol 15. It covers any keys of its shard, and has no checkpoints.
+    /// A stored lease of the first format, which no new grant uses. It covers any keys of its shard, and has no checkpoints.
     Legacy,
     /// Covers any keys of its shard.
     WholeShard,

@@ -11,7 +11,7 @@ use crate::model::Usage;
 
 /// The format of a [`CopyRecord`].
 const FORMAT: u8 = 1;
-/// The format of a [`CopyRecord`] that ends with [`Unflushed`]. It needs release 0.11.0.
+/// The format of a [`CopyRecord`] that ends with [`Unflushed`].
 const UNFLUSHED_FORMAT: u8 = 2;
 
 /// A member of a Raft group: one copy of the shard, from its creation to its deletion.

@@ -129,7 +129,7 @@ pub enum Error {
     #[error("the shard has split, and the request had no effect; retry")]
     Moved,
     /// An [optimistic](super::Program::is_optimistic) program has found changed data, or another client's
-    /// claim. It needs peer protocol 15.
+    /// claim.
     #[error("another client has changed or claimed the keys; retry")]
     Conflict,
     /// A split has moved the lease to its keys. The driver sends the request to that shard, unless the
@@ -159,6 +159,9 @@ pub enum Error {
     /// A put that keeps the value or the lease of its key has found no key.
     #[error("the key does not exist, so it has no value or lease to keep")]
     KeyNotFound,
+    /// The namespace has changed its role since a node admitted the write.
+    #[error("the role of the namespace changed before the write was applied; retry")]
+    TermEnded,
 }
 
 encoded_variants!(Error {
@@ -191,13 +194,29 @@ encoded_variants!(Error {
     41 => FutureMoment { readable },
     42 => VersionsNotKept {},
     43 => KeyNotFound {},
+    50 => TermEnded {},
 });
 
-/// The text of [`Error::other_shard`]. It identifies that error, also from the leaders of earlier releases.
+/// The text of [`Error::other_shard`]. It identifies that error on the wire.
 const OTHER_SHARD: &str =
     "the script or program used a key of another shard; keep all of its keys in one shard";
 
+/// The text of [`Error::forbidden_write`], which identifies that error.
+const FORBIDDEN_WRITE: &str = "a read-only program tried to write";
+
 impl Error {
+    /// Returns the error of a read-only program that tries to write.
+    #[must_use]
+    pub fn forbidden_write() -> Self {
+        Self::invalid(FORBIDDEN_WRITE)
+    }
+
+    /// Returns whether this is [`Error::forbidden_write`].
+    #[must_use]
+    pub fn is_forbidden_write(&self) -> bool {
+        matches!(self, Self::Invalid { why } if why == FORBIDDEN_WRITE)
+    }
+
     /// Returns the error of a program that needs keys outside its shard.
     #[must_use]
     pub fn other_shard() -> Self {
@@ -323,7 +342,7 @@ pub enum Limit {
     /// [`limits::READ_LEN_MAX`].
     ReadLen,
     /// The memory that the sender of a program has reserved for its output. Only a program that
-    /// states this size gets the error, so a node of an older release never receives it.
+    /// states this size gets the error.
     ReplyRoom {
         /// A lower bound on the bytes to reserve before the program is sent again.
         needed: u32,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
+use super::collection::EventRows;
 use super::id::Revision;
 use super::record::Record;
 
@@ -17,6 +18,8 @@ pub struct Event {
     pub change: Change,
     /// The state of the key before the change.
     pub previous: Previous,
+    /// In a watch [with rows](Self::WITH_ROWS): the changed rows, if the key is a collection that has any.
+    pub rows: Option<Box<EventRows>>,
 }
 
 /// The state of a key before an [`Event`].
@@ -31,16 +34,25 @@ pub enum Previous {
     Record(Box<Record>),
 }
 
-/// The tags of a known previous state, which precedes the change. They need peer protocol 16.
+/// The tags of a known previous state, which precedes the change.
 const WAS_ABSENT: u8 = 3;
 const HAD_RECORD: u8 = 4;
+/// The tag of the changed rows, which precede the previous state. It needs peer protocol 18.
+const HAS_ROWS: u8 = 5;
 
 impl Event {
-    /// In place of the size limit of a watch, this asks for events whose records are empty. Before peer
-    /// protocol 16, a replica sends the whole events of one entry instead.
+    /// In place of the size limit of a watch, this asks for events whose records are empty.
     pub const KEYS_ONLY: u32 = 0;
-    /// The size limit of such a watch, in bytes.
+    /// In place of the size limit of a watch, this asks for the changed [rows](Self::rows) of collections.
+    /// A [joined](super::Chunked::is_joined) string then appears as a collection. It needs peer protocol 18.
+    pub const WITH_ROWS: u32 = u32::MAX - 1;
+    /// The size limit that both kinds of watches have in each shard, in bytes.
     pub(crate) const KEYS_LEN_MAX: usize = 128 << 10;
+
+    /// Returns whether the size limit of a watch selects a kind of events instead.
+    pub(crate) const fn is_selector(len_max: u32) -> bool {
+        matches!(len_max, Self::KEYS_ONLY | Self::WITH_ROWS)
+    }
 
     /// Returns the event for a watch with [`KEYS_ONLY`](Self::KEYS_ONLY).
     pub(crate) fn without_records(&self) -> Self {
@@ -54,13 +66,14 @@ impl Event {
                 Change::Delete { cause } => Change::Delete { cause },
             },
             previous: Previous::Unknown,
+            rows: None,
         }
     }
 
-    /// Returns the size of the key and the values, in bytes.
+    /// Returns the size of the key, the values and the rows, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let mut len = self.key.len();
+        let mut len = self.key.len() + self.rows.as_deref().map_or(0, EventRows::size);
         if let Change::Put { record } = &self.change {
             len += record.value.len();
         }
@@ -75,6 +88,10 @@ impl Encoded for Event {
     fn write(&self, to: &mut Writer) {
         self.revision.write(to);
         self.key.write(to);
+        if let Some(rows) = &self.rows {
+            to.u8(HAS_ROWS);
+            rows.write(to);
+        }
         match &self.previous {
             Previous::Unknown => {}
             Previous::Absent => to.u8(WAS_ABSENT),
@@ -88,6 +105,10 @@ impl Encoded for Event {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let (revision, key) = Encoded::read(from)?;
+        let rows = match *from.0.first()? {
+            HAS_ROWS => Some(from.u8().and_then(|_| Encoded::read(from))?),
+            _ => None,
+        };
         let previous = match *from.0.first()? {
             WAS_ABSENT => from.u8().map(|_| Previous::Absent)?,
             HAD_RECORD => {
@@ -102,6 +123,7 @@ impl Encoded for Event {
             key,
             change,
             previous,
+            rows,
         })
     }
 }

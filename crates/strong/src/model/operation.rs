@@ -51,13 +51,17 @@ pub enum Operation {
     /// show. The operation fails with [`Error::TimedOut`] while `time` is in the leader's future.
     Fence { key: Bytes, time: UnixMillis },
     /// Replaces the `expiry` of `key` and keeps everything else. The result is that of a put, or that
-    /// of a get if the key is missing. It needs peer protocol 13.
+    /// of a get if the key is missing.
     Expire { key: Bytes, expiry: Expiry },
-    /// Performs `read` in every shard that can have keys of its range. It needs peer protocol 16.
+    /// Performs `read` in every shard that can have keys of its range.
     Range { read: Box<RangeRead> },
     /// Runs `nested`, whose range reads stop after about `page_len` bytes in all. It must be the only part of
-    /// its transaction, and needs peer protocol 16.
+    /// its transaction.
     Nested { nested: Box<Nested>, page_len: u32 },
+    /// Waits until no transaction is prepared in `shard`, and logs `term`. The shard then refuses every
+    /// write of an earlier [term](super::Transaction::term). The result is that of a get of a missing key.
+    /// It needs peer protocol 18.
+    RaiseTerm { shard: ShardId, term: u64 },
 }
 
 encoded_variants!(Operation {
@@ -75,6 +79,7 @@ encoded_variants!(Operation {
     20 => Expire { key, expiry },
     30 => Range { read },
     31 => Nested { nested, page_len },
+    40 => RaiseTerm { shard, term },
 });
 
 impl Operation {
@@ -108,6 +113,7 @@ impl Operation {
             | Self::Grant { .. }
             | Self::Revoke { .. }
             | Self::Pin
+            | Self::RaiseTerm { .. }
             | Self::Run { .. } => None,
         }
     }
@@ -159,6 +165,7 @@ impl Operation {
             Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
             Self::Run { program } => Some(program.shard),
+            Self::RaiseTerm { shard, .. } => Some(*shard),
             Self::Nested { .. } => Some(sharding.first()),
             _ => self.key().map(|key| sharding.of_key(key)),
         }

@@ -30,13 +30,13 @@ pub enum PinnedRead {
     /// Reads one page of keys. A limit of 0 only keeps the snapshot alive.
     Keys { scan: Scan },
     /// Keeps the snapshot alive for a backup, and protects it from being displaced by the snapshots of
-    /// scans. It needs peer protocol 13.
+    /// scans.
     Hold,
     /// Keeps the snapshot alive for a scan. Once the scan `has_ended`, its snapshot no longer displaces
-    /// those of running scans. It needs peer protocol 15.
+    /// those of running scans.
     Keep { has_ended: bool },
     /// Lists the changes in the log that follow `after`, up to the revision of the request. It needs no
-    /// snapshot. Like the following variants, it needs peer protocol 17.
+    /// snapshot.
     Changes { after: Revision },
     /// Makes all replicas keep the log that follows `after` for some days, within a size limit. It logs
     /// `stamp` with the revision of the snapshot, for [`LoggedChanges::holds`].
@@ -75,18 +75,6 @@ impl PinnedRead {
             }
             Self::Hold | Self::Keep { .. } | Self::Changes { .. } | Self::KeepChanges { .. } => 0,
         }
-    }
-
-    /// Returns whether this is one of the reads of an incremental backup.
-    #[must_use]
-    pub const fn is_for_changes(&self) -> bool {
-        matches!(
-            self,
-            Self::Changes { .. }
-                | Self::KeepChanges { .. }
-                | Self::Items { .. }
-                | Self::Elements { .. }
-        )
     }
 }
 

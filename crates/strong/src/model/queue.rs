@@ -67,7 +67,7 @@ pub struct Waiter {
 encoded_fields!(Waiter { id, keys, want });
 
 impl Waiter {
-    /// As the only key of a claim, this stands for all keys of the shard. It needs peer protocol 15.
+    /// As the only key of a claim, this stands for all keys of the shard.
     pub const ALL_KEYS: &[u8] = b"";
 }
 

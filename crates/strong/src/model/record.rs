@@ -35,15 +35,17 @@ pub struct Record {
     pub collection: Option<Collection>,
 }
 
-/// The tags of the expiry. The last one needs peer protocol 15.
+/// The tags of the expiry.
 const NO_EXPIRY: u8 = 0;
 const EXPIRY: u8 = 1;
 const EXPIRY_WITH_LEAD: u8 = 2;
 
-/// The tags of the field that holds either the media type or the collection.
+/// The tags of the field that holds either the media type or the collection. The last one needs peer
+/// protocol 18.
 const UNTYPED: u8 = 0;
 const MEDIA_TYPE: u8 = 1;
 const COLLECTION: u8 = 2;
+const COLLECTION_WITH_CHECKSUM: u8 = 3;
 
 impl Encoded for Record {
     fn write(&self, to: &mut Writer) {
@@ -98,8 +100,14 @@ impl Record {
         }
         match (&self.collection, &self.content_type) {
             (Some(collection), _) => {
-                to.u8(COLLECTION);
-                collection.write(to);
+                to.u8(match collection.checksum {
+                    Some(_) => COLLECTION_WITH_CHECKSUM,
+                    None => COLLECTION,
+                });
+                (collection.kind, (collection.id, collection.elements_len)).write(to);
+                if let Some(checksum) = collection.checksum {
+                    to.u64(checksum);
+                }
             }
             (None, Some(media_type)) => {
                 to.u8(MEDIA_TYPE);
@@ -131,7 +139,19 @@ impl Record {
         match from.u8()? {
             UNTYPED => {}
             MEDIA_TYPE => record.content_type = Some(Encoded::read(from)?),
-            COLLECTION => record.collection = Some(Encoded::read(from)?),
+            tag @ (COLLECTION | COLLECTION_WITH_CHECKSUM) => {
+                let (kind, (id, elements_len)) = Encoded::read(from)?;
+                let checksum = match tag {
+                    COLLECTION => None,
+                    _ => Some(from.u64()?),
+                };
+                record.collection = Some(Collection {
+                    kind,
+                    id,
+                    elements_len,
+                    checksum,
+                });
+            }
             _ => return None,
         }
         Some(record)

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
-use ringwood_wire::{Encoded, Writer, encoded_fields};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::Program;
 use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
 use super::id::ShardId;
 use super::limits;
-use super::operation::{Expiry, Operation, Put};
+use super::operation::Operation;
 use super::queue::WaiterId;
 use super::sharding::Sharding;
 
@@ -30,15 +30,51 @@ pub struct Transaction {
     pub independent: bool,
     /// Makes a retry safe. Set it with [`Transaction::with_idempotency_key`].
     pub idempotency: Option<Idempotency>,
+    /// The term of the namespace in which a node has admitted the write. A shard that knows a later
+    /// term fails it with [`Error::TermEnded`]. A term above 0 needs peer protocol 18.
+    pub term: u64,
 }
 
-encoded_fields!(Transaction {
-    conditions,
-    then,
-    otherwise,
-    independent,
-    idempotency
-});
+/// The flags of an encoded transaction.
+const IS_INDEPENDENT: u8 = 1;
+const HAS_TERM: u8 = 2;
+
+impl Encoded for Transaction {
+    fn write(&self, to: &mut Writer) {
+        self.conditions.write(to);
+        self.then.write(to);
+        self.otherwise.write(to);
+        let independence = u8::from(self.independent) * IS_INDEPENDENT;
+        if self.term == 0 {
+            to.u8(independence);
+        } else {
+            to.u8(independence | HAS_TERM);
+            self.term.write(to);
+        }
+        self.idempotency.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let conditions = Encoded::read(from)?;
+        let then = Encoded::read(from)?;
+        let otherwise = Encoded::read(from)?;
+        let flags = from
+            .u8()
+            .filter(|&flags| flags <= IS_INDEPENDENT | HAS_TERM)?;
+        let term = match flags & HAS_TERM {
+            0 => 0,
+            _ => u64::read(from).filter(|&term| term > 0)?,
+        };
+        Some(Self {
+            conditions,
+            then,
+            otherwise,
+            independent: flags & IS_INDEPENDENT != 0,
+            idempotency: Encoded::read(from)?,
+            term,
+        })
+    }
+}
 
 impl Transaction {
     /// Returns the transaction that runs one operation unconditionally.
@@ -60,6 +96,10 @@ impl Transaction {
     /// Sets the idempotency key. Call this last, because it takes a fingerprint of the transaction.
     #[must_use]
     pub fn with_idempotency_key(mut self, key: Bytes) -> Self {
+        debug_assert_eq!(
+            self.term, 0,
+            "a retry in a later term has the same fingerprint"
+        );
         self.idempotency = None;
         let mut encoded = Writer::new();
         encoded.reserve(self.size());
@@ -109,34 +149,24 @@ impl Transaction {
         self.operations().all(Operation::is_read_only)
     }
 
-    /// Returns whether only a leader that supports programs understands the transaction.
+    /// Returns whether the transaction can change a key or a lease, and therefore needs a present term.
+    /// The two kinds of fence write only rows of their own.
     #[must_use]
     #[inline]
-    pub fn needs_programs(&self) -> bool {
-        let is_new = |condition: &Condition| {
-            matches!(
-                condition,
-                Condition::Key {
-                    check: Check::AbsentSince { .. },
-                    ..
-                }
-            )
+    pub fn needs_term(&self) -> bool {
+        let is_exempt = |operation: &Operation| {
+            operation.is_read_only()
+                || matches!(
+                    operation,
+                    Operation::Fence { .. } | Operation::RaiseTerm { .. }
+                )
         };
-        self.has_programs() || self.conditions.iter().any(is_new)
+        !self.operations().all(is_exempt)
     }
 
-    /// Returns whether the transaction has an idempotency key, or sets an expiry time outside a program.
-    #[must_use]
-    pub fn sets_deadline(&self) -> bool {
-        self.idempotency.is_some()
-            || self.operations().any(|operation| match operation {
-                Operation::Put {
-                    put: Put { expiry, .. },
-                }
-                | Operation::Increment { expiry, .. }
-                | Operation::Expire { expiry, .. } => *expiry != Expiry::Never,
-                _ => false,
-            })
+    /// Returns whether the transaction is an [`Operation::RaiseTerm`].
+    pub(crate) fn raises_term(&self) -> bool {
+        (self.operations()).any(|one| matches!(one, Operation::RaiseTerm { .. }))
     }
 
     /// Returns whether any operation runs a program.
@@ -164,12 +194,11 @@ impl Transaction {
             && self.conditions.iter().any(is_commit_limit)
     }
 
-    /// Returns whether only a leader that supports large values understands the transaction.
-    #[must_use]
-    pub fn needs_large_values(&self) -> bool {
-        let is_new =
+    /// Returns whether the transaction has a manifest, a fence or a commit limit, which belong to large values.
+    fn concerns_large_values(&self) -> bool {
+        let is_for_upload =
             |one: &Operation| one.is_manifest_put() || matches!(one, Operation::Fence { .. });
-        self.operations().any(is_new) || self.conditions.iter().any(is_commit_limit)
+        self.operations().any(is_for_upload) || self.conditions.iter().any(is_commit_limit)
     }
 
     /// Returns whether the transaction is one [optimistic](Program::is_optimistic) program.
@@ -244,7 +273,7 @@ impl Transaction {
         }
         // INVARIANT manifests-1: a part that was prepared before a fence could commit after it.
         let is_fence = matches!(self.sole_operation(), Some(Operation::Fence { .. }));
-        if self.needs_large_values() && !self.puts_manifest() && !is_fence {
+        if self.concerns_large_values() && !self.puts_manifest() && !is_fence {
             return Err(Error::invalid(
                 "a large value must be written alone, and with a commit limit",
             ));
@@ -255,6 +284,9 @@ impl Transaction {
             && (self.sole_operation().is_none() || self.independent || self.idempotency.is_some())
         {
             return Err(Error::invalid("a nested transaction must run alone"));
+        }
+        if self.raises_term() && self.sole_operation().is_none() {
+            return Err(Error::invalid("a raise of the term must run alone"));
         }
         for condition in &self.conditions {
             condition.validate(sharding)?;

@@ -25,7 +25,7 @@ pub struct Verdict {
     /// Whether the transaction was bulk work: the leader evaluated it on another thread, or logged it in
     /// several entries. Admission control then does not count it as a short request.
     ///
-    /// The flag needs peer protocol 12, so only a transaction that
+    /// Only a transaction that
     /// [may be large](super::Transaction::may_be_large) gets it. It is never stored.
     pub is_long: bool,
 }

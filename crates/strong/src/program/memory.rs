@@ -19,8 +19,6 @@ pub struct MemoryStore {
     pub value_len_max: usize,
     /// See [`Store::string_len_max`]. Default: 0.
     pub string_len_max: usize,
-    /// See [`Store::has_long_elements`]. Default: `false`.
-    pub has_long_elements: bool,
     /// The lead of [`Store::ttl_start`] over [`Store::now`].
     pub uncertainty_ms: u64,
     /// Whether [`Store::undo`] works, for which each command copies the keys that it changes. Default: true.
@@ -51,7 +49,6 @@ impl MemoryStore {
             seed: 0,
             value_len_max: limits::TRANSACTION_LEN_MAX,
             string_len_max: 0,
-            has_long_elements: false,
             uncertainty_ms: 0,
             can_undo: true,
             now,
@@ -113,10 +110,6 @@ impl Store for MemoryStore {
 
     fn value_len_max(&self) -> usize {
         self.value_len_max
-    }
-
-    fn has_long_elements(&self) -> bool {
-        self.has_long_elements
     }
 
     fn string_len_max(&self) -> usize {

@@ -9,6 +9,7 @@
 //! A key is *overdue* if it has expired but no entry has deleted it yet. A draft reports such a key, and the
 //! leader logs the key's deletion and evaluates again (`shard-4`). `hidden` describes the one exception.
 
+mod checksums;
 mod deadlines;
 mod deferred;
 mod evict;
@@ -37,7 +38,7 @@ use crate::commit::{LockMode, LockSet};
 use crate::format::{Deletion, Effects, LeaseCheckpoint, LeaseRow, Table, lease_key};
 use crate::model::{
     Chunked, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Record, Revision, ShardId,
-    Sharding, Usage, limits,
+    Sharding, Usage, is_scratch_key, limits,
 };
 use crate::program::{Halt, Interpreter, ROW_WORK};
 
@@ -70,20 +71,18 @@ pub(super) struct Environment {
     pub(super) revision: Revision,
     /// The number of leases in the shard.
     pub(super) leases: usize,
-    /// Makes the ids of new leases differ from those of other namespaces.
+    /// Makes the ids of new leases, and assumed checksums, differ from those of other namespaces.
     pub(super) lease_salt: u32,
-    /// See [`Context::has_lease_tables`](super::Context::has_lease_tables).
-    pub(super) has_lease_tables: bool,
-    /// See [`Context::has_sparse_deadlines`](super::Context::has_sparse_deadlines).
-    pub(super) has_sparse_deadlines: bool,
-    /// See [`Context::has_etcd_revisions`](super::Context::has_etcd_revisions).
-    pub(super) has_etcd_revisions: bool,
+    /// See [`Context::has_checksums`](super::Context::has_checksums).
+    pub(super) has_checksums: bool,
     /// The last entry that has changed a key. It is known only in a shard that serves etcd's clients.
     pub(super) last_change: Option<Revision>,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
     /// See [`Context::is_staged`](super::Context::is_staged).
     pub(super) is_staged: bool,
+    /// The term of the namespace below which writes are refused.
+    pub(super) term: u64,
     /// Whether the effects must include the records that they replace.
     pub(super) keeps_versions: bool,
     /// The maximum size of a log entry, in bytes.
@@ -146,6 +145,8 @@ pub(super) struct Changes {
     pub(super) grows: bool,
     /// Whether to keep a snapshot of the state before the effects.
     pub(super) pins: bool,
+    /// The term of the namespace that the effects log.
+    pub(super) term: Option<u64>,
     /// Whether a program has combined keys of several routing groups, in a shard that can split.
     pub(super) spans_groups: bool,
     pub(super) deleted: Deleted,
@@ -324,7 +325,8 @@ impl<'a> Draft<'a> {
         let entry_len_max = self.environment.entry_len_max;
         let mut values_len = 0;
         self.visit(range, |key, found| {
-            if let Some(footprint) = found {
+            // INVARIANT scratch-2
+            if let Some(footprint) = found.filter(|_| !is_scratch_key(key)) {
                 keys_len += key.len();
                 values_len += footprint.value_len;
                 listed.push((Bytes::copy_from_slice(key), footprint));
@@ -519,6 +521,22 @@ impl<'a> Draft<'a> {
         (self.changes.effects).put_row(Table::Fence, Bytes::new(), row);
     }
 
+    /// Logs `term`, or the later one that the leader knows.
+    pub(super) fn raise_term(&mut self, term: u64) {
+        // INVARIANT term-1: a part that was prepared in an earlier term could commit after this entry.
+        if self.environment.needs_locks {
+            self.locks.lock_shard();
+        }
+        let row = crate::format::TermRow {
+            generation: self.environment.revision.generation(),
+            term: term.max(self.environment.term),
+        };
+        self.tally.is_write = true;
+        self.changes.term = Some(row.term);
+        let key = Bytes::from_static(crate::format::TermRow::KEY);
+        (self.changes.effects).put_row(Table::Fence, key, row.to_vec().into());
+    }
+
     /// Returns every key that is attached to `lease`, and perhaps some that this draft has detached.
     pub(super) fn keys_of(&self, lease: LeaseId) -> Result<Vec<Bytes>, Halt> {
         let mut keys = Vec::new();
@@ -644,7 +662,8 @@ impl<'a> Draft<'a> {
             false => None,
         };
         let mut changes = std::mem::take(&mut self.changes);
-        let writes = std::mem::take(&mut self.writes);
+        let mut writes = std::mem::take(&mut self.writes);
+        writes.complete_checksums();
         changes.deleted = writes.finish(&self.environment, self.is_for_etcd, &mut changes.effects);
         if !self.event_order.is_sorted() {
             writes::order_events(&mut changes.effects, &self.event_order);

@@ -9,8 +9,8 @@
 //!   ten-minute [`Period`]. One range delete removes the whole group. A *marker* row shows that a period
 //!   has records.
 //! - An *indexed* record is a row of `Table::Requests` and a row of the deadline index, from which `expiry`
-//!   deletes it individually. The leader uses this older format while some member cannot read
-//!   `Table::Results`, as during an upgrade, or if the record would need a period beyond `PERIODS_MAX`.
+//!   deletes it individually. The leader uses this format if the record would need a period
+//!   beyond `PERIODS_MAX`.
 //!
 //! # Invariant
 //! - `records-1`: a period with records has a marker, and is deleted only after all of them have expired.
@@ -121,10 +121,7 @@ impl Records {
             .saturating_add(limits::IDEMPOTENCY_WINDOW.as_secs() * 1000);
         let has_room =
             |period: &Period| self.periods.len() < PERIODS_MAX || self.periods.contains_key(period);
-        // This upgrade flag also means that every member can read `Table::Results`.
-        if context.has_sparse_deadlines
-            && let Some(period) = Period::of(time).filter(has_room)
-        {
+        if let Some(period) = Period::of(time).filter(has_room) {
             // INVARIANT records-1: a new leader finds the periods by their markers. Without the marker, it
             // would neither replay nor delete these records.
             if !self.periods.contains_key(&period) {
@@ -203,6 +200,7 @@ fn row_of(
         Err(Error::DiskFull
             | Error::QuotaExceeded
             | Error::TimedOut
+            | Error::TermEnded
             | Error::Storage { .. }
             | Error::LeaseMoved { .. })
     );

@@ -38,16 +38,14 @@ pub struct Context {
     pub is_quota_reached: bool,
     /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
     pub is_staged: bool,
+    /// The term of the namespace in this node's catalog. A leader refuses the writes of earlier terms.
+    pub term: u64,
     /// How long the namespace keeps replaced records, in milliseconds.
     pub keep_versions_ms: Option<u64>,
     /// The epoch of the view that `keep_versions_ms` comes from.
     pub epoch: Epoch,
-    /// Whether every member can read the checkpoints and the homes of leases.
-    pub has_lease_tables: bool,
-    /// Whether every member can read the table of results, and sweep an index row that precedes its deadline.
-    pub has_sparse_deadlines: bool,
-    /// Whether every member can log the last change, and continue a staged deletion.
-    pub has_etcd_revisions: bool,
+    /// Whether every member can read the checksum in the head of a collection.
+    pub has_checksums: bool,
     /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
     /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
     pub entry_len_max: usize,
@@ -67,11 +65,10 @@ impl Default for Context {
             is_disk_full: false,
             is_quota_reached: false,
             is_staged: false,
+            term: 0,
             keep_versions_ms: None,
             epoch: Epoch::default(),
-            has_lease_tables: true,
-            has_sparse_deadlines: true,
-            has_etcd_revisions: true,
+            has_checksums: true,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
             step_work: usize::MAX,
             interpreter: &NoInterpreter,

@@ -15,8 +15,8 @@
 //!   leader drops the snapshots that include its uncommitted entries.
 //!
 //! # Format
-//! A marker deletes a row of [`Table::Prepared`] that never exists, so releases before 0.15.0 apply it
-//! without effect. The row key is `"pin" | purpose u8 | revision u64, big-endian`.
+//! A marker deletes a row of [`Table::Prepared`] that never exists, so it changes no data.
+//! The row key is `"pin" | purpose u8 | revision u64, big-endian`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

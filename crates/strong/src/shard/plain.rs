@@ -80,6 +80,9 @@ fn transact(
     ) else {
         return None;
     };
+    if transaction.term < turn.term() {
+        return None;
+    }
     let (revision, now) = (turn.context.last_index.next(), turn.context.now);
     let (key, record, result) = match operation {
         Operation::Put { put } if put.lease.is_none() => {
@@ -215,7 +218,7 @@ fn effects_of_put(
         &key,
         old_expiry,
         Some(&mut record),
-        context.has_sparse_deadlines.then(|| context.now.latest()),
+        context.now.latest(),
     );
     if keeps_versions {
         let key = ChangeKey::fits(&key).then(|| key.clone())?;

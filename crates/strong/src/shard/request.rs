@@ -28,11 +28,12 @@ pub enum ShardRequest {
     ScanPinned { scan: Scan, revision: Revision },
     /// Describes `lease`, and restarts its timer if `keep_alive` is set.
     Lease { lease: LeaseId, keep_alive: bool },
-    /// Lists up to `limit` leases, starting at the id `from`. It needs peer protocol 13.
+    /// Lists up to `limit` leases, starting at the id `from`.
     Leases { from: LeaseId, limit: u16 },
     /// Reads the events in `range` that follow the revision `after` from any replica's committed
     /// log, in whole entries and up to about `len_max` bytes. Without events, the replica waits up
-    /// to `wait_ms` for one. Without `after`, the response is empty and gives the present revision.
+    /// to `wait_ms` for one. Without `after`, the response is empty and gives the present revision,
+    /// which includes the events of every write that was acknowledged before the request.
     Events {
         range: KeyRange,
         after: Option<Revision>,
@@ -46,9 +47,9 @@ pub enum ShardRequest {
     },
     /// Passes `request` to the leader's wait queues. The response is a turn.
     Queue { request: QueueRequest },
-    /// Takes a `step` of the `load` that an earlier response has named. It needs peer protocol 15.
+    /// Takes a `step` of the `load` that an earlier response has named.
     Load { load: Revision, step: LoadStep },
-    /// Passes a `request` about past versions to the leader. It needs peer protocol 16.
+    /// Passes a `request` about past versions to the leader.
     Past { request: Box<PastRequest> },
 }
 

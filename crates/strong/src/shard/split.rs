@@ -98,13 +98,13 @@ impl SplitState {
 }
 
 /// Returns the entry that deletes the imported rows of a child, which amount to `usage`.
-pub(super) fn discard_imports(usage: Usage, recent_tables: Vec<Table>) -> Effects {
+pub(super) fn discard_imports(usage: Usage) -> Effects {
     let mut effects = Effects::default();
     effects.usage -= usage;
-    let tables = copier::TABLES
+    for table in copier::TABLES
         .into_iter()
-        .filter(|&table| table < Table::LeaseCheckpoints && table != Table::Past);
-    for table in tables.chain([Table::Elements]).chain(recent_tables) {
+        .chain([Table::Elements, Table::LeaseHomes])
+    {
         let from = Bytes::new();
         effects.changes.push(Effect::Truncate { table, from });
     }

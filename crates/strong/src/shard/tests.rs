@@ -18,6 +18,7 @@ mod records;
 mod replication;
 mod split;
 mod staging;
+mod terms;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -186,11 +187,37 @@ impl Replicas {
     }
 
     fn grant(&mut self, ttl_seconds: u32) -> LeaseId {
-        let lease = NewLease::At { position: 0 };
+        self.grant_at(0, ttl_seconds)
+    }
+
+    fn grant_at(&mut self, position: u16, ttl_seconds: u32) -> LeaseId {
+        let lease = NewLease::At { position };
         match self.run(Operation::Grant { lease, ttl_seconds }) {
             Ok(OpResult::Granted { lease }) => lease.id,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Stores a lease of the first format, and restarts the leader.
+    fn grant_legacy(&mut self, ttl_seconds: u32) -> LeaseId {
+        use crate::format::{Command, LeaseKind, LeaseRow, Table, lease_key};
+
+        let lease = self.grant(ttl_seconds);
+        let row = LeaseRow {
+            kind: LeaseKind::Legacy,
+            ttl_seconds,
+            keys: 0,
+            keys_len: 0,
+        };
+        let mut effects = Effects::default();
+        effects.put_row(Table::Leases, lease_key(lease), row.to_vec().into());
+        self.commit();
+        self.call(true, |shard, _, out| shard.step_down(out));
+        let mut buffer = ringwood_wire::Writer::new();
+        self.log
+            .push(Some(Command::encode_effects(&effects, false, &mut buffer)));
+        self.restart();
+        lease
     }
 
     /// Applies all entries on both replicas.

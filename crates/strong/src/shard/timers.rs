@@ -198,21 +198,6 @@ impl Timers {
         effects
     }
 
-    /// Returns those tables of peer protocols 15 and 16 that may have rows. An entry must name no other of them,
-    /// because an earlier release could not decode it.
-    pub(super) fn recent_tables(&self) -> Vec<Table> {
-        let of_leases = self
-            .leases
-            .uses_lease_tables()
-            .then_some([Table::LeaseCheckpoints, Table::LeaseHomes]);
-        of_leases
-            .into_iter()
-            .flatten()
-            .chain(self.records.next_expiry().map(|_| Table::Results))
-            .chain(self.past.is_on().then_some(Table::Past))
-            .collect()
-    }
-
     fn schedule_records(&mut self, now: Now) {
         let due = |time| {
             now.monotonic

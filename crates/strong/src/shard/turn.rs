@@ -42,6 +42,8 @@ const FORGET_MAX: usize = 1000;
 pub(super) struct Tenure {
     /// The revision at which the leader began.
     pub(super) began: Revision,
+    /// The latest term of the namespace that the shard has logged in this generation.
+    pub(super) term: u64,
     pub(super) timers: Timers,
     pub(super) queues: Queues,
     pub(super) pacing: Pacing,
@@ -123,13 +125,12 @@ impl Turn<'_> {
             revision: self.context.last_index.next(),
             leases: self.tenure.timers.leases.count(),
             lease_salt: self.context.namespace.get(),
-            has_lease_tables: self.context.has_lease_tables,
-            has_sparse_deadlines: self.context.has_sparse_deadlines,
-            has_etcd_revisions: self.context.has_etcd_revisions,
+            has_checksums: self.context.has_checksums,
             last_change: self.tenure.timers.past.changes.last(),
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
             is_staged: self.context.is_staged,
+            term: self.term(),
             keeps_versions: self.tenure.timers.past.is_on(),
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
             may_be_large: false,
@@ -141,6 +142,15 @@ impl Turn<'_> {
             is_direct: false,
             recency: Arc::clone(self.recency),
         }
+    }
+
+    /// INVARIANT term-1: returns the term of the namespace below which the leader refuses writes.
+    ///
+    /// The logged term binds a later leader whose view is older. The term of the view binds a new shard or
+    /// generation, which serves only with a view that is later than every fence of its predecessor.
+    #[inline]
+    pub(super) fn term(&self) -> u64 {
+        self.tenure.term.max(self.context.term)
     }
 
     /// Notes that a client has used `key`.
@@ -176,6 +186,9 @@ impl Turn<'_> {
                 true => self.append_marker(marker),
                 false => marker.add_to(&mut changes.effects),
             }
+        }
+        if let Some(term) = changes.term {
+            self.tenure.term = term;
         }
         super::expiry::count(changes.deleted.expired);
         self.state.deletions.add(changes.deleted);

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use ringwood_lsm::{ReadOptions, Snapshot};
 use ringwood_wire::encoded_fields;
 
+use super::Content;
 use super::chunk::RowsBuilder;
-use super::{ChunkOptions, Content};
 use crate::format::Slot;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{Store, seek};
@@ -35,7 +35,7 @@ impl SnapshotPiece {
         snapshot: &Snapshot,
         slot: Slot,
         start: &[u8],
-        chunks: ChunkOptions,
+        chunk_len: usize,
     ) -> Option<Self> {
         let options = ReadOptions {
             snapshot: Some(snapshot),
@@ -44,14 +44,14 @@ impl SnapshotPiece {
         };
         let start = [&slot.prefix(), start].concat();
         let mut stored = seek(&store.state, &start, &slot.next().prefix(), &options).ok()?;
-        let mut rows = RowsBuilder::with_capacity(chunks.len_max);
+        let mut rows = RowsBuilder::with_capacity(chunk_len);
         let mut key = Vec::new();
         let next = loop {
             if !stored.valid() {
                 break None;
             }
             stored.key()[Slot::LEN..].clone_into(&mut key);
-            if !rows.fits(&key, stored.value(), chunks.len_max) {
+            if !rows.fits(&key, stored.value(), chunk_len) {
                 break Some(key.into());
             }
             rows.push(&key, stored.value());
@@ -61,9 +61,10 @@ impl SnapshotPiece {
                 break (!is_planted(Plant::UnreadableRowsOmitted)).then(|| key.into());
             }
         };
-        let content = chunks.pack(Content::State {
+        let content = Content::State {
             rows: rows.finish(),
-        });
+        }
+        .compress();
         Some(Self { content, next })
     }
 

@@ -26,26 +26,6 @@ const COMMIT_MAX: Duration = Duration::from_mins(30);
 /// the snapshot uses this time to open it.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The chunks that the receiver of a transfer accepts.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ChunkOptions {
-    /// The approximate size of a chunk before compression, in bytes.
-    pub(crate) len_max: usize,
-    /// Whether several chunks may be in flight.
-    pub(crate) is_pipelined: bool,
-    pub(crate) is_compressed: bool,
-}
-
-impl ChunkOptions {
-    pub(super) fn pack(self, content: Content) -> Content {
-        if self.is_compressed {
-            content.compress()
-        } else {
-            content
-        }
-    }
-}
-
 /// One transfer to one member.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
@@ -63,7 +43,6 @@ pub(crate) struct Outgoing {
     receipts: usize,
     /// The number of unconfirmed chunks that were sent before the latest timeout.
     overdue: usize,
-    window_max: usize,
     /// Since when the oldest chunk has been waiting for its receipt.
     waits_since: Time,
     /// The later of that time and the time of the latest receipt.
@@ -90,7 +69,7 @@ impl Outgoing {
         transfer: u64,
         held_after: Index,
         floor: Option<Position>,
-        chunks: ChunkOptions,
+        chunk_len: usize,
         permit: Permit,
     ) -> Self {
         let cursor = Cursor {
@@ -99,7 +78,7 @@ impl Outgoing {
             slot,
             transfer,
             number: 0,
-            chunks,
+            chunk_len,
             applied: Index::ZERO,
             floor: Index::ZERO,
             next: Next::Offer(floor),
@@ -114,7 +93,6 @@ impl Outgoing {
             is_accepted: false,
             receipts: 0,
             overdue: 0,
-            window_max: if chunks.is_pipelined { WINDOW } else { 1 },
             waits_since: Time::ZERO,
             heard: Time::ZERO,
             resend_at: Time::ZERO,
@@ -194,11 +172,11 @@ impl Outgoing {
             return Some(Step::Send(oldest.clone()));
         }
         // A chunk with one large row can fill the window alone.
-        let window = self.receipts.clamp(1, self.window_max);
+        let window = self.receipts.clamp(1, WINDOW);
         let len: usize = self.unconfirmed.iter().map(|(_, size)| size).sum();
         let may_read = |cursor: &mut Box<Cursor>| {
             self.unconfirmed.len() < window
-                && len <= window * cursor.chunks.len_max
+                && len <= window * cursor.chunk_len
                 && !cursor.is_finished()
         };
         self.cursor.take_if(may_read).map(Step::Read)
@@ -241,7 +219,8 @@ pub(crate) struct Cursor {
     slot: Slot,
     transfer: u64,
     number: u64,
-    chunks: ChunkOptions,
+    /// The approximate size of a chunk before compression, in bytes.
+    chunk_len: usize,
     /// The applied index of the snapshot. Later entries may be uncommitted, and are not sent.
     applied: Index,
     /// The floor of the snapshot. Rows up to it are not sent.
@@ -270,7 +249,7 @@ pub(crate) struct ChunkRead {
 impl Cursor {
     /// Reads the next chunk. This may wait for the disk.
     pub(crate) fn read(mut self: Box<Self>) -> ChunkRead {
-        let content = self.read_content().map(|content| self.chunks.pack(content));
+        let content = self.read_content().map(Content::compress);
         self.finish_chunk(content)
     }
 
@@ -301,7 +280,7 @@ impl Cursor {
 
     fn read_content(&mut self) -> Result<Content, Error> {
         let first_key = self.slot.prefix().to_vec();
-        let mut rows = RowsBuilder::with_capacity(self.chunks.len_max);
+        let mut rows = RowsBuilder::with_capacity(self.chunk_len);
         let (content, next) = match &self.next {
             Next::End => unreachable!("a finished cursor is not read"),
             Next::Offer(floor) => {
@@ -359,7 +338,7 @@ impl Cursor {
         let mut stored = seek(keyspace, start, end, &self.options())?;
         while stored.valid() {
             let (key, value) = (&stored.key()[Slot::LEN..], stored.value());
-            if !rows.fits(key, value, self.chunks.len_max) {
+            if !rows.fits(key, value, self.chunk_len) {
                 return Ok(Some(stored.key().to_vec()));
             }
             rows.push(key, value);

@@ -9,7 +9,7 @@ use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget, StagedRestore};
 use ringwood_backup::{NamespaceEntry, Plan};
 use ringwood_control::topology::{Feature, Generation, Refused, Topology};
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{DEFAULT_NAMESPACE, EtcdRevisions, Namespace, NodeError, Policy};
+use ringwood_node::{DEFAULT_NAMESPACE, EtcdRevisions, Namespace, Policy};
 use ringwood_service::admin::RevisionRegister;
 use ringwood_service::internals::{Guard, Risk};
 use ringwood_service::{Result, ServiceError};
@@ -38,7 +38,6 @@ impl RestoredNamespaces<'_> {
             with_settings: request.namespace.is_none(),
             settings: Box::default(),
             staging: None,
-            clears: None,
             resumes: None,
         };
         restore.settings.may_lower = request.lower_settings;
@@ -49,19 +48,22 @@ impl RestoredNamespaces<'_> {
                 .unfinished_restores()
                 .any(|one| one.id == restore.id && one.is_staged());
         if request.resume && !is_resumed && !starts_again {
-            let detail = "there is nothing to resume: no unfinished restore has begun to write this \
-                          backup into these namespaces, or `overwrite` is set";
+            let detail = "there is nothing to resume: no unfinished restore of this backup into these \
+                          namespaces can continue, or `overwrite` is set";
             return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
         if !is_resumed {
-            restore.staging = self.staging(request, &restore.targets)?;
+            restore.staging = Some(StagedRestore {
+                is_in_place: request.in_place,
+                // A failed atomic overwrite must give its space back to the current data.
+                is_resumable: request.in_place || !request.overwrite,
+                spares_writes: !request.overwrite,
+                ..StagedRestore::default()
+            });
         }
-        if !is_resumed || restore.staging.is_some() {
+        // A restore that resumes after its switch only applies the policies and the settings.
+        if restore.staging.is_some() {
             self.plan_targets(&mut restore, request, ledger).await?;
-        } else if !restore.resumes_after_load() {
-            for target in &restore.targets {
-                self.check_overwrite(&*self.backend.node.namespace(&target.name)?)?;
-            }
         }
         self.plan_settings(&mut restore, request.overwrite).await?;
         self.list_new_lease_ids(&mut restore)?;
@@ -140,7 +142,6 @@ impl RestoredNamespaces<'_> {
         request: &RestoreBody,
         ledger: &Ledger,
     ) -> Result<()> {
-        let ring = self.backend.node.identity().ring;
         let is_own = self.is_own && ledger.has_taken(&self.manifest.origin);
         for target in &mut restore.targets {
             let (name, policy) = (&target.name, self.policy(target)?);
@@ -156,55 +157,9 @@ impl RestoredNamespaces<'_> {
             // The default namespace has no tenant that changes, and the tokens of an empty namespace were
             // issued for the data that it is about to get.
             target.keeps_tokens |= is_default || !is_occupied;
-            match restore.staging {
-                None if !is_occupied => {}
-                None if is_default => restore.clears = Some(ring.partitions().get()),
-                _ => target.replaces = Some(existing.id().get()),
-            }
+            target.replaces = Some(existing.id().get());
         }
         Ok(())
-    }
-
-    fn staging(
-        &self,
-        request: &RestoreBody,
-        targets: &[RestoreTarget],
-    ) -> Result<Option<StagedRestore>> {
-        let is_guarded = match self.backend.node.require(Feature::GuardedRestores) {
-            Err(NodeError::NotUpgraded { .. }) => false,
-            result => result.map(|()| true)?,
-        };
-        // Release 0.17.0 would continue the restore as an overwrite, which is harmless for unused names.
-        let node = &self.backend.node;
-        let only_adds = targets.iter().all(|one| node.namespace(&one.name).is_err());
-        let is_safe = is_guarded || (only_adds && node.supports(Feature::StagedRestores));
-        if !request.overwrite && !is_safe {
-            let detail = "during an upgrade, a restore could replace the writes of clients, so nothing was \
-                          restored. Upgrade every node and run `ringwood cluster upgrade finish`, restore \
-                          under an unused name with `-n NAME --as NEW`, or \
-                          pass `--overwrite`, which deletes any keys that the namespaces have";
-            return Err(ServiceError::new(Code::UpgradeRequired, detail));
-        }
-        match self.backend.node.require(Feature::StagedRestores) {
-            Ok(()) => Ok(Some(StagedRestore {
-                is_in_place: request.in_place,
-                // A failed atomic overwrite must give its space back to the current data.
-                is_resumable: is_guarded && (request.in_place || !request.overwrite),
-                spares_writes: !request.overwrite,
-                ..StagedRestore::default()
-            })),
-            Err(NodeError::NotUpgraded { .. }) if request.in_place && !request.keep_tokens => {
-                Ok(None)
-            }
-            Err(NodeError::NotUpgraded { .. }) => {
-                let detail = "namespaces cannot be replaced atomically during an upgrade, so nothing was \
-                              restored. Upgrade every node and run `ringwood cluster upgrade finish`, or \
-                              stop the clients and pass `--in-place` \
-                              without `--keep-tokens`, which deletes the current data first";
-                Err(ServiceError::new(Code::UpgradeRequired, detail))
-            }
-            Err(error) => Err(error.into()),
-        }
     }
 
     /// Checks that every member can store the policy and the data of a namespace.
@@ -213,21 +168,9 @@ impl RestoredNamespaces<'_> {
             .node
             .namespace_admin()
             .check(&target.name, policy)?;
-        if target.name == DEFAULT_NAMESPACE && policy.is_strong() {
-            self.backend.node.require(Feature::StrongDefault)?;
-        }
         // Any member may have to read the documents of the backup, whichever namespace has the leases.
         if self.manifest.has_leases {
             self.backend.node.require(Feature::LeaseBackups)?;
-        }
-        if self.manifest.collections.contains(&target.source) {
-            self.backend.node.require(Feature::Programs)?;
-        }
-        if self.manifest.extended_kinds.contains(&target.source) {
-            self.backend.node.enable_extended_redis()?;
-        }
-        if self.manifest.annotated_heads.contains(&target.source) {
-            self.backend.node.enable_annotated_heads()?;
         }
         policy
             .features()
@@ -315,7 +258,6 @@ impl RestoredNamespaces<'_> {
         let Some(&len) = self.manifest.largest_values.get(&target.source) else {
             return Ok(());
         };
-        self.backend.node.require(Feature::LargeValues)?;
         let limit = self.backend.admission.limits.streamed_len_max();
         if len > limit {
             let detail = format!(
@@ -336,7 +278,6 @@ impl RestoredNamespaces<'_> {
         request: &RestoreBody,
         is_own: bool,
     ) -> Result<Generation> {
-        self.backend.node.require(Feature::StrongNamespaces)?;
         let margin = request.generation_margin;
         let generation = self.entry(target).and_then(|entry| {
             if is_own {
@@ -367,26 +308,33 @@ impl RestoredNamespaces<'_> {
 
     /// Makes `restore` continue an unfinished restore, if one was interrupted while it wrote the
     /// same backup into the same namespaces. Unless the request `is_explicit`, that restore must be
-    /// recent, and its namespaces must be hidden, so that they have no keys of clients.
+    /// recent, and its namespaces must be hidden, so that they have no keys of clients. A restore whose
+    /// namespaces are visible continues only if it has written all keys.
     fn resume(&self, restore: &mut Restore, ledger: &Ledger, is_explicit: bool) -> bool {
         let node = &self.backend.node;
-        let found = ledger
-            .resumable_restores(&self.manifest.id)
-            .find(|(earlier, _, ended_at)| {
-                let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
-                    let written = if earlier.is_staged() {
-                        node.namespace_admin().staged(&new.name)
-                    } else {
-                        node.namespace(&new.name).ok()
+        let found =
+            ledger
+                .resumable_restores(&self.manifest.id)
+                .find(|(earlier, progress, ended_at)| {
+                    let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
+                        let written = if earlier.is_staged() {
+                            node.namespace_admin().staged(&new.name)
+                        } else {
+                            node.namespace(&new.name).ok()
+                        };
+                        (old.source, &old.name) == (new.source, &new.name)
+                            && written.is_some_and(|one| Some(one.id().get()) == old.id)
                     };
-                    (old.source, &old.name) == (new.source, &new.name)
-                        && written.is_some_and(|one| Some(one.id().get()) == old.id)
-                };
-                let is_recent = node.now().saturating_sub(*ended_at) <= RESUME_WITHIN;
-                (is_explicit || (is_recent && earlier.is_staged()))
-                    && earlier.targets.len() == restore.targets.len()
-                    && earlier.targets.iter().zip(&restore.targets).all(is_same)
-            });
+                    let is_recent = node.now().saturating_sub(*ended_at) <= RESUME_WITHIN;
+                    let has_loaded = progress.partitions_done() == progress.partitions;
+                    let may_resume = match earlier.is_staged() {
+                        true => is_explicit || is_recent,
+                        false => is_explicit && has_loaded,
+                    };
+                    may_resume
+                        && earlier.targets.len() == restore.targets.len()
+                        && earlier.targets.iter().zip(&restore.targets).all(is_same)
+                });
         let Some((earlier, progress, _)) = found else {
             return false;
         };

@@ -7,15 +7,14 @@
 //! An overwrite takes them from the backup, unless the namespace is protected, because it may have to undo
 //! a wrong one.
 
-use ringwood_api::error::Code;
 use ringwood_api::json::SettingsBody;
 use ringwood_backup::ledger::{Restore, RestoreTarget, RestoredSettings};
-use ringwood_control::topology::{Feature, NodeRole};
+use ringwood_control::topology::NodeRole;
 use ringwood_node::{Namespace, Policy, UNLIMITED_RATE, Weakening};
+use ringwood_service::Result;
 use ringwood_service::admin::ClusterSnapshot;
 use ringwood_service::backup::{LedgerRegister, job_context};
 use ringwood_service::internals::{Guard, Risk};
-use ringwood_service::{Result, ServiceError};
 use serde_json::{Map, Value, json};
 
 use super::RestoredNamespaces;
@@ -53,8 +52,9 @@ impl RestoredNamespaces<'_> {
         overwrites: bool,
     ) -> Result<()> {
         for one in self.differences(restore).await? {
-            if one.name == "replicas" && one.saved.as_u64() < one.current.as_u64() {
-                self.check_fewer_replicas(one.obstacle)?;
+            let has_fewer = one.name == "replicas" && one.saved.as_u64() < one.current.as_u64();
+            if has_fewer && one.obstacle.is_none() {
+                Guard::check(self.backend, Risk::FewerReplicas { restored: &[] })?;
             }
             list(&mut restore.settings, &one);
         }
@@ -103,10 +103,7 @@ impl RestoredNamespaces<'_> {
         let mut saved: Map<String, Value> = serde_json::from_value(saved)
             .map_err(|cause| self.unreadable("the cluster settings", &cause))?;
         let topology = ClusterSnapshot::take(self.backend).await?.topology;
-        // A cluster that is being upgraded would reject this setting.
-        if let Some(is_on) = self.manifest.auto_rebalance
-            && topology.supports(Feature::AutoRebalance)
-        {
+        if let Some(is_on) = self.manifest.auto_rebalance {
             saved.insert("auto_rebalance".to_owned(), is_on.into());
         }
         let nodes = topology
@@ -135,19 +132,6 @@ impl RestoredNamespaces<'_> {
             }
         });
         Ok(differences.collect())
-    }
-
-    fn check_fewer_replicas(&self, obstacle: Option<&str>) -> Result<()> {
-        match obstacle {
-            None => Guard::check(self.backend, Risk::FewerReplicas { restored: &[] }),
-            Some(NEEDS_CONSENT) if !self.backend.node.supports(Feature::GuardedRestores) => {
-                let detail = "the backup has fewer replicas than this cluster, and a node of an earlier \
-                              release would apply that setting, so nothing was restored. Finish the \
-                              upgrade, restore single namespaces with `-n`, or pass `--lower-settings`";
-                Err(ServiceError::new(Code::UpgradeRequired, detail))
-            }
-            Some(_) => Ok(()),
-        }
     }
 
     fn plan_policy(

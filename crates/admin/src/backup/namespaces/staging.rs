@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Phase, Restore};
-use ringwood_control::topology::{Feature, Generation, StagingRefusal, replaced_name};
+use ringwood_control::topology::{Generation, StagingRefusal, replaced_name};
 use ringwood_node::{Namespace, Policy, StagedNamespace, StagingRequest};
 use ringwood_service::admin::{ClusterSnapshot, wait_for_peers};
 use ringwood_service::backup::{LedgerRegister, job_context};
@@ -99,7 +99,7 @@ impl StagingPhase<'_> {
         }
         (*restore, _) = switched?;
         let replaced = self.drain(restore).await?;
-        if restore.spares_writes() && backend.node.supports(Feature::GuardedRestores) {
+        if restore.spares_writes() {
             self.keep_late_writes(restore, &replaced).await?;
         }
         if restore.empties_first() {

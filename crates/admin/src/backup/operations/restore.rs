@@ -35,7 +35,7 @@ impl Backups<'_> {
         _context: &RequestContext<'_>,
         body: &RestoreBody,
     ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(self.runtime, body.rate)?);
+        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
         if body.new_name.is_some() && body.namespace.is_none() {
             return Err(invalid(
                 "a new name needs the namespace that gets it".to_owned(),
@@ -73,19 +73,13 @@ impl Backups<'_> {
         if restore.holds_both_versions() {
             space::check(Members(self.runtime), &manifest, &restore).await?;
         }
-        let (staging, is_new) = (restore.staging, restore.resumes.is_none());
+        let is_new = restore.resumes.is_none();
         let mut job = Job::new(url.to_string(), rate, Work::Restore(restore), self.now());
         job.key = plan.key;
         job.restores_from = Some(plan.started_at);
         job.restores_to = Some(manifest.finished_at);
         if body.dry_run {
             return Box::pin(self.preview_restore(&url, &job, &manifest)).await;
-        }
-        let node = &self.runtime.backend.node;
-        match staging {
-            Some(staging) if staging.is_resumable => node.enable_guarded_restores()?,
-            Some(_) => node.enable_staging()?,
-            None => {}
         }
         self.start_restore(&url, job, is_new).await
     }

@@ -13,7 +13,6 @@ use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Base, ChainRecord, Ledger};
 use ringwood_backup::points::{Chain, Health};
 use ringwood_backup::{BackupId, Error, Store};
-use ringwood_control::topology::Feature;
 use ringwood_service::Result;
 use tokio::time::{Instant, sleep_until};
 
@@ -125,7 +124,6 @@ impl Writer<'_> {
         if Settings::of(&known).as_ref() != Some(settings) {
             return Ok(Step::Waiting);
         }
-        runtime.backend.node.require(Feature::RecoveryPoints)?;
         let (backups, ledger) = (Backups::new(runtime), &*known.ledger);
         let Some(record) = ledger.chain() else {
             backups.start_base(ledger, Base::Needed).await?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{MaintenanceBody, MaintenanceReply};
-use ringwood_control::topology::{BASELINE_PROTOCOL, Feature, Node, Partition, Refused};
+use ringwood_control::topology::{Node, Partition, Refused};
 use ringwood_protocol::swim::State;
 use ringwood_service::admin::{ClusterSnapshot, ShardReports, commit, wait_for_peers};
 use ringwood_service::internals::Backend;
@@ -16,7 +16,7 @@ use ringwood_service::telemetry::{Page, label};
 use ringwood_service::{RequestContext, Result, ServiceError};
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, Reports, Survey, collect, member_of};
+use super::{POLL_INTERVAL, Reports, Survey, collect};
 
 /// A forgotten window must not hide a lost node for ever.
 const WINDOW_MAX: Duration = Duration::from_hours(7 * 24);
@@ -35,10 +35,6 @@ pub(super) async fn set(
         let node = snapshot.find(&body.node)?;
         let mut windows = snapshot.topology.maintenance();
         let is_new = windows.remove(&node.id).is_none() && body.seconds > 0;
-        // Ending a window needs no support, unless a member may be unable to decode the command.
-        if is_new || snapshot.topology.protocol() == BASELINE_PROTOCOL {
-            check_support(backend, &snapshot).await?;
-        }
         if is_new {
             check_start(backend, &snapshot, &reports, node, body.force).await?;
         }
@@ -59,29 +55,6 @@ pub(super) async fn set(
             Err(refused) => return Err(snapshot.rejection(&refused)),
         }
     }
-}
-
-/// An earlier release stores the windows but ignores them. The recorded protocol does not decide, so
-/// that maintenance works while an upgrade is held.
-async fn check_support(backend: &Backend, snapshot: &ClusterSnapshot) -> Result<()> {
-    let feature = Feature::Maintenance;
-    if snapshot.topology.supports(feature) {
-        return Ok(());
-    }
-    let healthy = Vec::from_iter(snapshot.healthy_nodes());
-    let versions = member_of(backend)?.versions(&healthy).await;
-    if snapshot.topology.protocol() > BASELINE_PROTOCOL
-        && versions
-            .values()
-            .all(|one| one.newest >= feature.protocol())
-    {
-        return Ok(());
-    }
-    let detail = format!(
-        "{feature} needs release {} on every member; until then, use `ringwood cluster can-stop` alone",
-        feature.release()
-    );
-    Err(ServiceError::new(Code::UpgradeRequired, detail))
 }
 
 async fn check_start(

@@ -90,7 +90,6 @@ impl<'a> Cluster<'a> {
             with_settings: false,
             settings: Box::default(),
             staging: None,
-            clears: None,
             resumes: None,
         }));
     }

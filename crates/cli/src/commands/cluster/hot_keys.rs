@@ -1,8 +1,7 @@
 //! The `cluster hot-keys` command, which lists the keys that receive the most requests.
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use ringwood_api::error::Code;
 use ringwood_api::json::{HotKeyRow, base64_decode};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::ui::human;
@@ -23,28 +22,17 @@ pub(crate) struct HotKeys {
 impl HotKeys {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<()> {
         let call = client.admin().hot_keys(self.limit.into());
-        let reply = match call.with_json().wait() {
-            Err(error) if error.is(Code::RouteNotFound) => bail!(
-                "{} does not track hot keys; connect to a node that runs Ringwood 0.5.0 or later",
-                client.base()
-            ),
-            reply => reply?,
-        };
+        let reply = call.with_json().wait()?;
         if format == Format::Table && reply.keys.is_empty() {
             output::info(format, "no key is hot");
         } else {
             output::show(format, &reply, |reply| table(&reply.keys))?;
         }
-        for (nodes, cause) in [
-            (&reply.nodes_unreachable, "did not respond"),
-            (&reply.nodes_outdated, "must be upgraded to 0.5.0"),
-        ] {
-            if !nodes.is_empty() {
-                let nodes = nodes.join(", ");
-                let warning =
-                    format!("the rates omit requests sent to nodes that {cause}: {nodes}");
-                output::warn(format, &warning);
-            }
+        if !reply.nodes_unreachable.is_empty() {
+            let nodes = reply.nodes_unreachable.join(", ");
+            let warning =
+                format!("the rates omit requests sent to nodes that did not respond: {nodes}");
+            output::warn(format, &warning);
         }
         Ok(())
     }

@@ -80,6 +80,7 @@ fn reading(state: NodeState, metrics: &str) -> Reading {
         members: Vec::new(),
         backups: None,
         trash: None,
+        standbys: Vec::new(),
         findings: Vec::new(),
         metrics: Samples::default(),
         size: None,
@@ -314,7 +315,7 @@ fn warnings_include_an_action() {
             "limits.requests",
         ),
         (
-            "ringwood_clock_held_back_milliseconds 315360000000\n",
+            "ringwood_clock_held_back_seconds 315360000.000\n",
             "clock jumped ahead by 3650 d",
             "Correct the clock",
         ),
@@ -324,12 +325,12 @@ fn warnings_include_an_action() {
             "If the clock is wrong",
         ),
         (
-            "ringwood_clock_behind_milliseconds 315360000000\n",
+            "ringwood_clock_behind_seconds 315360000.000\n",
             "clock is 3650 d",
             "ringwood reset-clock /var/lib/ringwood",
         ),
         (
-            "ringwood_cluster_clock_behind_milliseconds 90000\n",
+            "ringwood_cluster_clock_behind_seconds 90.000\n",
             "clock is 1 min 30 s behind most peers",
             "NTP",
         ),

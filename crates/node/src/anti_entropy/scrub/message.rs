@@ -11,7 +11,7 @@
 //! Span           after flag, [KeyAt] | up to flag, [KeyAt] | salt varint | time varint
 //! ```
 //!
-//! The upper half of the salt marks a shared scrub. Releases before 0.19.0 answer it like any other.
+//! The upper half of the salt marks a shared scrub.
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::streaming::Failure;

@@ -1,13 +1,12 @@
 //! Removes data that anti-entropy has made redundant: tombstones that all replicas have seen, and
 //! partitions that have moved to other nodes.
 
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_types::PartitionId;
 
 use super::Streaming;
 use crate::error::NodeError;
-use crate::storage::{ExpiredValues, PartitionKey, PurgeProgress, StableClocks};
+use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
 
 impl Streaming<'_> {
     /// Purges the tombstones and expired versions that `stable` covers, in the span of a partition
@@ -22,15 +21,8 @@ impl Streaming<'_> {
         stable: &StableClocks,
         after: Option<&PartitionKey>,
     ) -> Result<PurgeProgress, NodeError> {
-        let values = if self.node.supports(Feature::Extensions) {
-            ExpiredValues::DropAndKeepExpiry
-        } else if self.node.supports(Feature::ExpiredValueDrop) {
-            ExpiredValues::Drop
-        } else {
-            ExpiredValues::Keep
-        };
         self.store
-            .purge(partition, &self.catalog.by_id(), stable, values, after, now)
+            .purge(partition, &self.catalog.by_id(), stable, after, now)
     }
 
     /// Durably deletes this node's data of a partition, unless the node is still a replica of it.

@@ -16,7 +16,6 @@ use std::iter::Peekable;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Iter;
 use ringwood_protocol::causality::Path;
@@ -180,10 +179,7 @@ impl Streaming<'_> {
             self.compare_absent(pull, chunk, &namespaces, &mut comparing)?;
             comparing.apply()?;
         }
-        let len_min = match self.node.supports(Feature::BulkTransfers) {
-            true => pull.len_max as usize / TABLE_DIVISOR,
-            false => usize::MAX,
-        };
+        let len_min = pull.len_max as usize / TABLE_DIVISOR;
         let clock = &self.node.shared.clock;
         let mut loader = StreamLoader::new(
             self.store,

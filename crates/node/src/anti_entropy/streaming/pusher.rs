@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_control::topology::Feature;
 use ringwood_lsm::ReadTier;
 use ringwood_types::{Epoch, NodeId, PartitionId, Record};
 use ringwood_wire::Writer;
@@ -51,8 +50,7 @@ impl Pusher {
     pub fn new(node: &Node, namespace: &Arc<Namespace>, partition: PartitionId) -> Option<Self> {
         let (placement, policy) = (node.placement(), namespace.policy());
         let set = placement.replicas(partition)?;
-        let is_possible = node.supports(Feature::BulkTransfers)
-            && !policy.is_strong()
+        let is_possible = !policy.is_strong()
             && !policy.conflicts.keeps_siblings()
             && !set.spans_regions()
             && set.readers().as_slice().len() == set.nodes().len()

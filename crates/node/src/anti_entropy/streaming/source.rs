@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_control::topology::{Attestation, Feature};
+use ringwood_control::topology::Attestation;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::Failure;
 use ringwood_types::{DotSet, Epoch, Object, RecordHead, Sibling};
@@ -73,13 +73,11 @@ impl Streaming<'_> {
         }
     }
 
-    /// Compresses a response for the wire, if all members can read the result.
+    /// Compresses a response for the wire.
     #[must_use]
     pub fn compress(&self, response: PullResponse) -> PullResponse {
         match response {
-            PullResponse::Chunk(mut chunk)
-                if !chunk.items.is_empty() && self.node.supports(Feature::BulkTransfers) =>
-            {
+            PullResponse::Chunk(mut chunk) if !chunk.items.is_empty() => {
                 let rows = PackedRows::of(&std::mem::take(&mut chunk.items));
                 PullResponse::Packed(chunk, rows)
             }

@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
-use ringwood_control::topology::{Attestation, Feature, NodeState};
+use ringwood_control::topology::{Attestation, NodeState};
 use ringwood_protocol::view::View;
 use ringwood_types::{DotSet, Epoch, Hlc, NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
@@ -52,11 +52,9 @@ pub struct StatusResponse {
     /// The highest watermark that the responder has received from the requested disk: 0 if it has
     /// received none, and `None` if it may have lost that knowledge.
     pub peer_watermark: Option<u64>,
-    /// The epoch of the responder's committed topology, and the active members in it. Release 0.6.0
-    /// reports epoch 0 until it serves.
+    /// The epoch of the responder's committed topology, and the active members in it.
     pub active_members: (Epoch, Vec<NodeId>),
-    /// Whether the responder is leaving and still holds intents. Before [`Feature::IntentRecovery`],
-    /// such a node reports no hint-free epoch instead.
+    /// Whether the responder is leaving and still holds intents.
     pub must_deliver_intents: bool,
 }
 
@@ -195,10 +193,9 @@ impl Streaming<'_> {
         let is_leaving = me.is_some_and(|me| me.state == NodeState::Leaving);
         let must_deliver = is_leaving && intents.totals().oldest.is_some();
         // Intents must not delay incarnation GC, because their delivery may wait for it (rule 25).
-        let has_flag = (view.as_ref()).is_some_and(|view| view.supports(Feature::IntentRecovery))
-            && !is_planted(Plant::IntentsReportedAsHints);
+        let counts_as_hints = is_planted(Plant::IntentsReportedAsHints);
         let must_ship = |view: &Arc<View>| self.node.shared.holds_retired_region_hints(view);
-        let is_withheld = (must_deliver && !has_flag) || view.as_ref().is_some_and(must_ship);
+        let is_withheld = (must_deliver && counts_as_hints) || view.as_ref().is_some_and(must_ship);
         // INVARIANT handover-2: the versions of an unfinished handover count as hints.
         let handed_over = Epoch::new(self.node.shared.handed_over_epoch.load(Acquire));
         let hint_free_epoch = match self.node.shared.hints.backlog().count {
@@ -206,7 +203,7 @@ impl Streaming<'_> {
             _ => Epoch::default(),
         };
         Ok(StatusResponse {
-            must_deliver_intents: must_deliver && has_flag,
+            must_deliver_intents: must_deliver && !counts_as_hints,
             ..self.status_response(request, statuses, hint_free_epoch)
         })
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::intents::OwnerlessFailure;
@@ -174,10 +173,7 @@ impl PreparedKeyOp {
                 let conflicts = cx.namespace.policy().conflicts;
                 let is_strict = consistency.write.of(REPLICAS_MAX) != Ok(1);
                 if cx.is_sloppy() {
-                    cx.obstacle = match cx.node.shared.takes_multi_value_intents() {
-                        true => change.check_ownerless(conflicts).err(),
-                        false => Some(OwnerlessFailure::Siblings),
-                    };
+                    cx.obstacle = change.check_ownerless(conflicts).err();
                     takeover =
                         (cx.obstacle.is_none()).then(|| Takeover::new(now, deadline, Hlc::ZERO));
                 }
@@ -281,8 +277,7 @@ impl NextWrite {
             self.floor,
         );
         if let Some(known) = known {
-            let may_expire = cx.node.supports(Feature::ExpiringCounters);
-            attach_read(&mut draft, known, self.began, may_expire);
+            attach_read(&mut draft, known, self.began);
         }
         Writes::of_draft(self.key.clone(), Box::new(draft))
     }
@@ -325,7 +320,7 @@ impl Context {
             best: QuorumRead::preference(&self.node, &targets, now),
             level,
             monotonic,
-            digests: self.node.supports(Feature::ConditionalReads),
+            digests: true,
             deadline: self.deadline,
         };
         let location = KeyLocation {
@@ -395,7 +390,8 @@ impl Context {
         };
         let machine = machine.storing_hints(node.placement().stores_data());
         let location = (self.namespace.id(), self.partition);
-        Box::new(QuorumWrite::of_writes(machine, location, writes))
+        let write = QuorumWrite::of_writes(machine, location, writes);
+        Box::new(write.in_term(self.namespace.policy().term))
     }
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_control::topology::{Feature, KeyRange};
+use ringwood_control::topology::KeyRange;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Level, ReplicaTargets};
@@ -199,7 +199,7 @@ impl ScanCoordinator {
         let secret = &self.node.identity().secret;
         let issue = |past| context_token::issue(secret, &self.namespace, partition, first, past);
         let elements = keys.iter().map(|(key, _)| &key[..]).zip(&elements);
-        let context = context_of_set(elements, self.node.supports(Feature::IntentRecovery));
+        let context = context_of_set(elements);
         if context.is_none() {
             self.warn_context_withheld(first, keys);
         }

@@ -39,10 +39,8 @@
 //! Failure       reason u8, with 3 Fenced: epoch varint, with 6 AboveLimit and 11 KeyAhead: time u64
 //! Deadline      flag, [milliseconds varint]
 //! ```
-//! A trailing value or record has no length prefix. It extends to the end of the frame. Tags
-//! from 20 on need peer protocol 4, and are sent only when every member supports it. Tag 30 is
-//! sent only to another region. Tag 31 needs peer protocol 10 on every member, and tags 23 and 24
-//! need protocol 13. Tag 170 needs protocol 17.
+//! A trailing value or record has no length prefix. It extends to the end of the frame. Tag 30 is
+//! sent only to another region.
 //!
 //! # Invariants
 //! - `replica-encode-1`: any byte string decodes to exactly one message or is rejected. Keys and

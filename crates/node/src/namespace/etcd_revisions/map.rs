@@ -26,14 +26,7 @@ struct Segment {
 }
 
 impl RevisionMap {
-    /// Returns the map that raises every revision by `lift` generations (`lift` × 2^48), as release
-    /// 0.18.0 does.
-    #[must_use]
-    pub fn lifted(lift: u16) -> Self {
-        Self::shifted(lift, u64::MAX >> 1)
-    }
-
-    /// Like [`lifted`](Self::lifted), for only the first `len` revisions.
+    /// Returns the map that raises the first `len` revisions by `lift` generations (`lift` × 2^48).
     pub(super) fn shifted(lift: u16, len: u64) -> Self {
         let shown = Revision::start_of(lift).get();
         Self(vec![Segment {

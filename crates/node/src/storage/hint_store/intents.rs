@@ -366,8 +366,7 @@ impl IntentStore {
         self.write_marks(self.marks())
     }
 
-    /// Moves the marks to `system`, unless they are there. The store must have node format 13, because
-    /// an earlier release would read the outdated record.
+    /// Moves the marks to `system`, so that damage in the hints cannot affect them. Only the first call writes.
     pub(crate) fn move_marks(&self) -> Result<(), Error> {
         if self.are_marks_moved.load(Ordering::Relaxed) {
             return Ok(());

@@ -12,7 +12,6 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Durability, ReadTier};
 use ringwood_types::{Kind, Object, PartitionId, Record, Sibling};
 
-use super::ExpiredValues;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::storage::partition_store::PartitionStore;
@@ -25,7 +24,6 @@ impl PartitionStore {
         &self,
         partition: PartitionId,
         keys: &[(Arc<Namespace>, StoredKey)],
-        values: ExpiredValues,
         now: UnixMillis,
     ) -> Result<u64, NodeError> {
         let mut guard = self.allocator.lock(&[partition]);
@@ -62,10 +60,10 @@ impl PartitionStore {
             };
             if Object::is_stored(&stored) {
                 let mut rest = held.clone();
-                let keeps_expiry = values == ExpiredValues::DropAndKeepExpiry;
                 for one in expired() {
                     let mut tombstone = one.to_tombstone();
-                    tombstone.deadline = one.deadline.filter(|_| keeps_expiry);
+                    // The tombstone of a sibling keeps the expiry time (rule 28).
+                    tombstone.deadline = one.deadline;
                     rest.insert(tombstone);
                 }
                 self.put_object(key, &rest, &mut batch)?;

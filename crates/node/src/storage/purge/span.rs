@@ -22,7 +22,7 @@ use ringwood_lsm::{Error, Iter, ReadOptions, SeqNo, Snapshot};
 use ringwood_types::{NamespaceId, Object, PartitionId};
 
 use super::retention::Kept;
-use super::{ExpiredValues, StableClocks, decode, expired};
+use super::{StableClocks, decode, expired};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::storage::export::partition_range;
@@ -49,7 +49,6 @@ pub(super) struct Span<'a> {
     /// The namespaces that keep their deletes, and the entry of the one that is being read.
     all_kept: &'a [Kept],
     kept: Option<&'a Kept>,
-    values: ExpiredValues,
     now: UnixMillis,
     found: Candidates,
     pub(super) pass: Pass,
@@ -79,7 +78,7 @@ impl<'a> Span<'a> {
     pub(super) fn new(
         store: &'a PartitionStore,
         (partition, pass): (PartitionId, Pass),
-        (stable, all_kept, values): (&'a StableClocks, &'a [Kept], ExpiredValues),
+        (stable, all_kept): (&'a StableClocks, &'a [Kept]),
         now: UnixMillis,
     ) -> Self {
         Self {
@@ -88,7 +87,6 @@ impl<'a> Span<'a> {
             stable,
             all_kept,
             kept: None,
-            values,
             now,
             found: Candidates::default(),
             pass,
@@ -167,7 +165,7 @@ impl<'a> Span<'a> {
         let (garbage, lifetime, record) = self.inspect(iter, seq)?;
         let is_recount = self.pass.base().is_none();
         (self.store.garbage).on_scan(self.partition, (len, lifetime), is_recount, self.now);
-        let has_values = self.values != ExpiredValues::Keep && garbage == Some(Garbage::Values);
+        let has_values = garbage == Some(Garbage::Values);
         if !has_values && (garbage.is_none() || self.stable().seen.is_empty()) {
             self.leave(record, len);
             return Ok(());
@@ -228,8 +226,7 @@ impl<'a> Span<'a> {
         let keys = found.dead.iter().map(|(key, _)| key.clone()).collect();
         let purged = store.purge_keys(partition, keys, self.stable(), now)?;
         self.removed.add(purged);
-        self.removed.len +=
-            store.drop_expired_values(partition, &found.expired, self.values, now)?;
+        self.removed.len += store.drop_expired_values(partition, &found.expired, now)?;
         for (key, record) in found.dead {
             // A record that has changed since the snapshot is above the new mark anyway.
             let stored = store.get_stored(&key, &read_at(None))?;

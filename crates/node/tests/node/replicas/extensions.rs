@@ -1,8 +1,8 @@
 //! Changes of a TTL that race with deletes, puts, expiry and tombstone GC (rule 28).
 
 use ringwood_node::{
-    ConflictPolicy, Consistency, DEFAULT_NAMESPACE, Execution, KeyReply, NewExpiry, NodeError,
-    PeerReply, ReplicaRequest, Reply, Request, StableClocks, Ttl,
+    ConflictPolicy, Consistency, DEFAULT_NAMESPACE, Execution, KeyReply, NewExpiry, PeerReply,
+    ReplicaRequest, Reply, Request, StableClocks, Ttl,
 };
 use ringwood_protocol::causality::PeerClocks;
 use ringwood_protocol::quorum::{Failure, Level};
@@ -211,15 +211,4 @@ fn extension_survives_a_restart_and_a_shorter_ttl_ends_it() {
     let reply = expire(&world, Ttl::Never).unwrap();
     assert!(matches!(reply, Reply::Key(KeyReply::Missing { .. })));
     assert_eq!(world.get(DEFAULT_NAMESPACE, "key"), None);
-}
-
-#[test]
-fn ttl_cannot_change_until_the_upgrade_is_complete() {
-    let cluster = Cluster::with_old_transfers(3).with_replicas(3);
-    let world = &cluster.nodes[0];
-    let step = world.step(expire_request(world, DEFAULT_NAMESPACE, Ttl::Never));
-    assert!(matches!(
-        step,
-        Execution::Reply(Err(NodeError::NotUpgraded { .. }))
-    ));
 }

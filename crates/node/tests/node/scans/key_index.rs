@@ -148,19 +148,6 @@ fn index_ends_with_its_namespace_or_its_setting_and_can_return() {
 }
 
 #[test]
-fn held_upgrade_builds_no_index() {
-    let mut world = always();
-    crate::cluster_world::mark_as_old_store(world.node());
-    world.config.hold_upgrade = true;
-    world.config.previous_release = ringwood_control::topology::Release::of(15);
-    world.restart();
-    assert_eq!(world.build_key_indexes(), 0);
-    assert!(world.node().engine().keyspace("key-index").is_err());
-    world.node().finish_upgrade_locally().unwrap();
-    assert_eq!(world.build_key_indexes(), 1);
-}
-
-#[test]
 fn key_index_3_damaged_index_fails_no_scan_and_is_replaced_online_or_by_a_repair() {
     for is_online in [true, false] {
         let mut world = always();

@@ -24,7 +24,7 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
 - **A shard runs one write at a time.** A write that handles every element of a large collection, such as `COPY` or
   `ZUNIONSTORE`, delays the other writes of its shard. Large commands of a node may also wait for each other. One that
   outlasts the request timeout is cancelled. `DEL` and `RENAME` take constant time.
-- **Order.** Small hashes and sets have the order of Redis with its default limits, unless a release before 0.17.0 created them.
+- **Order.** Small hashes and sets have the order of Redis with its default limits, unless they are stored in an old format.
   A scan returns a small hash, set or sorted set in that order, in one page. Otherwise `COUNT` has an effect up to 10,000.
 - **Patterns** have up to 255 characters after their first wildcard.
 - **Numbers** are decimal. Hexadecimal floats such as `0x1p3` are rejected, and a score of `-0` is stored as `0`.

@@ -4,9 +4,7 @@
 //! after a slash, the intended differences from Redis 7.4. `docs/reference/redis-commands.md` is
 //! generated from the table.
 
-use super::{
-    BLOCKING, CONTAINER, EVENTUAL, EXTENDED, FAST, Group, KeyPositions, Scope, Spec, WRITE,
-};
+use super::{BLOCKING, CONTAINER, EVENTUAL, FAST, Group, KeyPositions, Scope, Spec, WRITE};
 
 const NONE: KeyPositions = KeyPositions::None;
 const ONE: KeyPositions = range(1, 1, 1);
@@ -225,7 +223,7 @@ commands! {
             / "The option `DB` is not supported.";
         Del "del" -2 Keys ALL, [WRITE EVENTUAL] "Deletes keys."
             / "The cost does not depend on the size of a collection.";
-        Dump "dump" 2 Keys ONE, [EXTENDED] "Returns a value in the RDB format."
+        Dump "dump" 2 Keys ONE, [] "Returns a value in the RDB format."
             / "A hash with TTLs on its fields has the encoding of Valkey 9, which Redis does not read.";
         Exists "exists" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist.";
         Expire "expire" -3 Keys ONE, [WRITE FAST EVENTUAL] "Makes a key expire after some seconds.";
@@ -250,7 +248,7 @@ commands! {
             / "The keys are not equally likely.";
         Rename "rename" 3 Keys TWO, [WRITE] "Renames a key.";
         RenameNx "renamenx" 3 Keys TWO, [WRITE FAST] "Renames a key if the new name is free.";
-        Restore "restore" -4 Keys ONE, [WRITE EXTENDED] "Creates a key from the result of `DUMP`."
+        Restore "restore" -4 Keys ONE, [WRITE] "Creates a key from the result of `DUMP`."
             / "`IDLETIME` and `FREQ` have no effect.";
         Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys."
             / "A cursor can expire, and needs the node that returned it to be running.";
@@ -267,66 +265,66 @@ commands! {
             / "Never waits. Returns 1 and the result of `WAIT`, or two zeros in a script or with buffered durability.";
     }
     Stream {
-        XAck "xack" -4 Keys ONE, [WRITE FAST EXTENDED] "Acknowledges pending entries.";
-        XAdd "xadd" -5 Keys ONE, [WRITE FAST EXTENDED] "Appends an entry."
+        XAck "xack" -4 Keys ONE, [WRITE FAST] "Acknowledges pending entries.";
+        XAdd "xadd" -5 Keys ONE, [WRITE FAST] "Appends an entry."
             / "An entry is limited to `limits.value_len`. Trims like `XTRIM`.";
-        XAutoClaim "xautoclaim" -6 Keys ONE, [WRITE FAST EXTENDED] "Finds and claims idle pending entries.";
-        XClaim "xclaim" -6 Keys ONE, [WRITE FAST EXTENDED] "Changes the owner of pending entries.";
-        XDel "xdel" -3 Keys ONE, [WRITE FAST EXTENDED] "Deletes entries.";
-        XGroup "xgroup" -2 Keys NONE, [CONTAINER EXTENDED] "Manages consumer groups."
+        XAutoClaim "xautoclaim" -6 Keys ONE, [WRITE FAST] "Finds and claims idle pending entries.";
+        XClaim "xclaim" -6 Keys ONE, [WRITE FAST] "Changes the owner of pending entries.";
+        XDel "xdel" -3 Keys ONE, [WRITE FAST] "Deletes entries.";
+        XGroup "xgroup" -2 Keys NONE, [CONTAINER] "Manages consumer groups."
             / "Names have up to 1,024 bytes. A change of a group or its pending entries counts for `WATCH`.";
-        XGroupCreate "xgroup|create" -5 Keys range(2, 2, 1), [WRITE EXTENDED] "Creates a group.";
-        XGroupCreateConsumer "xgroup|createconsumer" 5 Keys range(2, 2, 1), [WRITE EXTENDED] "Creates a consumer.";
-        XGroupDelConsumer "xgroup|delconsumer" 5 Keys range(2, 2, 1), [WRITE EXTENDED] "Deletes a consumer.";
-        XGroupDestroy "xgroup|destroy" 4 Keys range(2, 2, 1), [WRITE EXTENDED] "Deletes a group.";
-        XGroupHelp "xgroup|help" 2 Keys NONE, [EXTENDED] "Lists the subcommands.";
-        XGroupSetId "xgroup|setid" -5 Keys range(2, 2, 1), [WRITE EXTENDED] "Sets the position of a group.";
-        XInfo "xinfo" -2 Keys NONE, [CONTAINER EXTENDED] "Describes streams.";
-        XInfoConsumers "xinfo|consumers" 4 Keys range(2, 2, 1), [EXTENDED] "Lists the consumers of a group."
+        XGroupCreate "xgroup|create" -5 Keys range(2, 2, 1), [WRITE] "Creates a group.";
+        XGroupCreateConsumer "xgroup|createconsumer" 5 Keys range(2, 2, 1), [WRITE] "Creates a consumer.";
+        XGroupDelConsumer "xgroup|delconsumer" 5 Keys range(2, 2, 1), [WRITE] "Deletes a consumer.";
+        XGroupDestroy "xgroup|destroy" 4 Keys range(2, 2, 1), [WRITE] "Deletes a group.";
+        XGroupHelp "xgroup|help" 2 Keys NONE, [] "Lists the subcommands.";
+        XGroupSetId "xgroup|setid" -5 Keys range(2, 2, 1), [WRITE] "Sets the position of a group.";
+        XInfo "xinfo" -2 Keys NONE, [CONTAINER] "Describes streams.";
+        XInfoConsumers "xinfo|consumers" 4 Keys range(2, 2, 1), [] "Lists the consumers of a group."
             / "`idle` can be a second too high.";
-        XInfoGroups "xinfo|groups" 3 Keys range(2, 2, 1), [EXTENDED] "Lists the groups."
+        XInfoGroups "xinfo|groups" 3 Keys range(2, 2, 1), [] "Lists the groups."
             / "`entries-read` and `lag` follow Valkey 9.";
-        XInfoHelp "xinfo|help" 2 Keys NONE, [EXTENDED] "Lists the subcommands.";
-        XInfoStream "xinfo|stream" -3 Keys range(2, 2, 1), [EXTENDED] "Describes a stream."
+        XInfoHelp "xinfo|help" 2 Keys NONE, [] "Lists the subcommands.";
+        XInfoStream "xinfo|stream" -3 Keys range(2, 2, 1), [] "Describes a stream."
             / "The sizes of the radix tree are estimates.";
-        XLen "xlen" 2 Keys ONE, [FAST EXTENDED] "Counts the entries.";
-        XPending "xpending" -3 Keys ONE, [EXTENDED] "Lists pending entries.";
-        XRange "xrange" -4 Keys ONE, [EXTENDED] "Returns a range of entries.";
-        XRead "xread" -4 Keys KeyPositions::Streams, [BLOCKING EXTENDED] "Returns or waits for later entries."
+        XLen "xlen" 2 Keys ONE, [FAST] "Counts the entries.";
+        XPending "xpending" -3 Keys ONE, [] "Lists pending entries.";
+        XRange "xrange" -4 Keys ONE, [] "Returns a range of entries.";
+        XRead "xread" -4 Keys KeyPositions::Streams, [BLOCKING] "Returns or waits for later entries."
             / "A wait fails if its key gets another type.";
-        XReadGroup "xreadgroup" -7 Keys KeyPositions::Streams, [WRITE BLOCKING EXTENDED] "Delivers entries to a consumer."
+        XReadGroup "xreadgroup" -7 Keys KeyPositions::Streams, [WRITE BLOCKING] "Delivers entries to a consumer."
             / "With `NOTOUCH`, an empty read neither creates nor updates the consumer.";
-        XRevRange "xrevrange" -4 Keys ONE, [EXTENDED] "Returns a range in reverse.";
-        XSetId "xsetid" -3 Keys ONE, [WRITE FAST EXTENDED] "Sets the last id.";
-        XTrim "xtrim" -4 Keys ONE, [WRITE EXTENDED] "Removes the oldest entries."
+        XRevRange "xrevrange" -4 Keys ONE, [] "Returns a range in reverse.";
+        XSetId "xsetid" -3 Keys ONE, [WRITE FAST] "Sets the last id.";
+        XTrim "xtrim" -4 Keys ONE, [WRITE] "Removes the oldest entries."
             / "`~` removes multiples of 100 entries, or of a lower `LIMIT`.";
     }
     Geo {
-        GeoAdd "geoadd" -5 Keys ONE, [WRITE EXTENDED] "Adds or moves members.";
-        GeoDist "geodist" -4 Keys ONE, [EXTENDED] "Returns the distance between two members.";
-        GeoHash "geohash" -2 Keys ONE, [EXTENDED] "Returns the geohashes of members.";
-        GeoPos "geopos" -2 Keys ONE, [EXTENDED] "Returns the coordinates of members."
+        GeoAdd "geoadd" -5 Keys ONE, [WRITE] "Adds or moves members.";
+        GeoDist "geodist" -4 Keys ONE, [] "Returns the distance between two members.";
+        GeoHash "geohash" -2 Keys ONE, [] "Returns the geohashes of members.";
+        GeoPos "geopos" -2 Keys ONE, [] "Returns the coordinates of members."
             / "Coordinates are formatted like scores.";
-        GeoRadius "georadius" -6 Keys SORT, [WRITE EXTENDED] "Returns or stores the members near a position.";
-        GeoRadiusRo "georadius_ro" -6 Keys ONE, [EXTENDED] "Returns the members near a position.";
-        GeoRadiusByMember "georadiusbymember" -5 Keys SORT, [WRITE EXTENDED] "Returns or stores the members near a member.";
-        GeoRadiusByMemberRo "georadiusbymember_ro" -5 Keys ONE, [EXTENDED] "Returns the members near a member.";
-        GeoSearch "geosearch" -7 Keys ONE, [EXTENDED] "Returns the members in a circle or a box.";
-        GeoSearchStore "geosearchstore" -8 Keys TWO, [WRITE EXTENDED] "Stores the result of `GEOSEARCH`.";
+        GeoRadius "georadius" -6 Keys SORT, [WRITE] "Returns or stores the members near a position.";
+        GeoRadiusRo "georadius_ro" -6 Keys ONE, [] "Returns the members near a position.";
+        GeoRadiusByMember "georadiusbymember" -5 Keys SORT, [WRITE] "Returns or stores the members near a member.";
+        GeoRadiusByMemberRo "georadiusbymember_ro" -5 Keys ONE, [] "Returns the members near a member.";
+        GeoSearch "geosearch" -7 Keys ONE, [] "Returns the members in a circle or a box.";
+        GeoSearchStore "geosearchstore" -8 Keys TWO, [WRITE] "Stores the result of `GEOSEARCH`.";
     }
     HyperLogLog {
-        PfAdd "pfadd" -2 Keys ONE, [WRITE FAST EXTENDED] "Adds elements to a sketch.";
-        PfCount "pfcount" -2 Keys ALL, [EXTENDED] "Estimates the number of distinct elements."
+        PfAdd "pfadd" -2 Keys ONE, [WRITE FAST] "Adds elements to a sketch.";
+        PfCount "pfcount" -2 Keys ALL, [] "Estimates the number of distinct elements."
             / "Never changes the string.";
-        PfMerge "pfmerge" -2 Keys ALL, [WRITE EXTENDED] "Merges sketches into the first.";
+        PfMerge "pfmerge" -2 Keys ALL, [WRITE] "Merges sketches into the first.";
     }
     Scripting {
-        Eval "eval" -3 Keys counted(2), [WRITE EXTENDED] "Runs a Lua script.";
-        EvalRo "eval_ro" -3 Keys counted(2), [EXTENDED] "Is `EVAL` without writes.";
-        EvalSha "evalsha" -3 Keys counted(2), [WRITE EXTENDED] "Runs a loaded script.";
-        EvalShaRo "evalsha_ro" -3 Keys counted(2), [EXTENDED] "Is `EVALSHA` without writes.";
-        FCall "fcall" -3 Keys counted(2), [WRITE EXTENDED] "Calls a function.";
-        FCallRo "fcall_ro" -3 Keys counted(2), [EXTENDED] "Is `FCALL` without writes.";
+        Eval "eval" -3 Keys counted(2), [WRITE] "Runs a Lua script.";
+        EvalRo "eval_ro" -3 Keys counted(2), [] "Is `EVAL` without writes.";
+        EvalSha "evalsha" -3 Keys counted(2), [WRITE] "Runs a loaded script.";
+        EvalShaRo "evalsha_ro" -3 Keys counted(2), [] "Is `EVALSHA` without writes.";
+        FCall "fcall" -3 Keys counted(2), [WRITE] "Calls a function.";
+        FCallRo "fcall_ro" -3 Keys counted(2), [] "Is `FCALL` without writes.";
         Function "function" -2 Connection NONE, [CONTAINER] "Manages libraries of functions."
             / "Not allowed in a transaction.";
         FunctionDelete "function|delete" 3 Connection NONE, [WRITE] "Deletes a library.";
@@ -386,6 +384,8 @@ commands! {
         ReadWrite "readwrite" 1 Connection NONE, [FAST EVENTUAL] "Has no effect, because every node serves writes."
             / "Succeeds without cluster mode.";
         Reset "reset" 1 Connection NONE, [FAST EVENTUAL] "Returns the connection to its initial state.";
+        RingwoodTerm "ringwood.term" 2 Connection NONE, [FAST EVENTUAL] "Makes the connection the feeder of a standby."
+            / "Only Ringwood has this command. Its argument is `UID.TERM`.";
         Select "select" 2 Connection NONE, [FAST EVENTUAL] "Chooses the database."
             / "Also accepts the name of a namespace.";
     }

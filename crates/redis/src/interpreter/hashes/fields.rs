@@ -132,10 +132,8 @@ fn change_each(
 
 /// Stores a field that expires at `time`, or deletes it if that time has passed.
 fn store(db: &Db<'_>, hash: &mut Open<'_>, field: Element, time: Option<i64>) -> Outcome<()> {
-    match time {
-        Some(time) if time <= db.now() => return hash.remove(&field.member).map(drop),
-        Some(_) => expiry::require_for_fields(db)?,
-        None => {}
+    if time.is_some_and(|time| time <= db.now()) {
+        return hash.remove(&field.member).map(drop);
     }
     hash.extend([field.expiring(time.map(i64::unsigned_abs))])
         .map(drop)

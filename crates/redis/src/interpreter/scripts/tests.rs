@@ -9,7 +9,7 @@ use crate::interpreter::Redis;
 use crate::lua::{self, Stop};
 use crate::program::{Batch, pack};
 use crate::resp::{ErrorReply, Protocol, Reply};
-use crate::script::{self, Caller, Code, Ending, Libraries, Limits, Trail};
+use crate::script::{self, Caller, Code, Ending, Flush, Libraries, Limits, Trail};
 
 const LIMITS: Limits = Limits {
     time_ms: 600_000,
@@ -27,7 +27,7 @@ impl Client {
             prefix: Bytes::new(),
             is_resp3: false,
             is_audited: false,
-            flush: None,
+            flush: Flush::Reported,
             realm: None,
             tracked: None,
             limits: LIMITS,
@@ -370,6 +370,8 @@ fn script_3_commands_stay_within_the_rights_of_the_caller() {
     let mut client = Client::new();
     client.eval("redis.call('mset', 'a/1', 1, 'b/1', 2)");
     client.caller.prefix = "a/".into();
+    // With this rule, no trail precedes the reply to a flush.
+    client.caller.flush = Flush::Refused;
     for args in [
         "'get', 'b/1'",
         "'copy', 'a/1', 'b'",

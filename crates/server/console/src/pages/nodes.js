@@ -129,21 +129,14 @@ function joined(history, stats) {
  * @param {Finding[]} findings
  * @param {NodeStatsReply} reply
  */
-function problems({ name, trouble }, { faults }, findings, { stats, outdated }) {
+function problems({ name, trouble }, { faults }, findings, { stats }) {
   const own = faults.filter(({ node, peer }) => node === name || peer === name);
   // The findings omit some faults and troubles of the serving node, so those come from the reports.
   const advice = findings.filter(
     ({ kind, nodes }) => nodes.includes(name) && !["fault", "node_degraded"].includes(kind),
   );
   return [
-    outdated &&
-      notice(
-        "info",
-        `${name} runs an earlier release`,
-        "Some charts stay empty until it is upgraded.",
-      ),
     !stats &&
-      !outdated &&
       notice(
         "bad",
         `No response from ${name}`,

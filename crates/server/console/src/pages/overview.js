@@ -91,12 +91,8 @@ function chartsSection(signal, chooseNode) {
     const options = members.map(({ name }) => h("option", { value: name }, name));
     patch(scope, h("option", { value: "" }, "Whole cluster"), options);
     if (scope.value !== node) scope.value = node;
-    const { nodes_unreachable: silent, nodes_outdated: old } = history;
-    patch(
-      gaps,
-      silent.length > 0 && `No current figures from ${names(silent)}. `,
-      old.length > 0 && `No figures from ${names(old)}, because of an earlier release.`,
-    );
+    const silent = history.nodes_unreachable;
+    patch(gaps, silent.length > 0 && `No current figures from ${names(silent)}.`);
     draw();
   }
   return { element, show };

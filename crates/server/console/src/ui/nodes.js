@@ -11,13 +11,11 @@ export const nodeLink = (name) => h("a", { href: address("nodes", { name }) }, n
 /**
  * Names the nodes whose entries are missing from a list.
  *
- * @param {{ nodes_unreachable: string[], nodes_outdated: string[] }} reply
+ * @param {{ nodes_unreachable: string[] }} reply
  */
-export function missingNodes({ nodes_unreachable: silent, nodes_outdated: old }) {
+export function missingNodes({ nodes_unreachable: silent }) {
   return [
     silent.length > 0 &&
       notice("warning", `No response from ${names(silent)}`, "The list may be incomplete."),
-    old.length > 0 &&
-      notice("info", `No entries from ${names(old)}`, "Earlier releases do not keep this list."),
   ];
 }

@@ -7,7 +7,7 @@ use ringwood_service::data::Increment;
 use ringwood_types::Incarnation;
 
 use super::call::Call;
-use super::ignored::{Ignored, chosen_key, is_legacy_key};
+use super::ignored::{Ignored, chosen_key};
 use super::replies;
 use crate::http::request::json::parse_optional;
 use crate::http::request::params;
@@ -53,13 +53,12 @@ async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
         Problem::new(Code::ParameterInvalid, detail)
     })?;
     let header = chosen_key(call.headers);
-    let default_id = header.filter(|key| !is_legacy_key(key, call.headers));
     let (by, id) = (body.by, body.id.map(Bytes::from));
     let ignored = Ignored {
-        idempotency_key: header.is_some() && id.as_deref().or(default_id) != header,
+        idempotency_key: header.is_some() && id.as_deref().or(header) != header,
         ..Ignored::of(call)
     };
-    let default_id = default_id.map(Bytes::copy_from_slice);
+    let default_id = header.map(Bytes::copy_from_slice);
     let increment = Increment { by, ttl, id, actor };
     let incremented = writer.increment(&call.context, key, increment, default_id);
     replies::increment(call, incremented.await?, ignored)

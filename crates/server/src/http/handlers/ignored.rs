@@ -69,12 +69,3 @@ pub(super) fn chosen_key<'a>(headers: &KnownHeaders<'a>) -> Option<&'a [u8]> {
     let key = headers.idempotency_key?.as_bytes();
     (!key.is_empty() && !key.starts_with(AUTOMATIC_PREFIX)).then_some(key)
 }
-
-/// Returns whether `key` looks like an automatic key of a Rust client before 0.10.0, which has no mark.
-/// The guess can be wrong, so the response must report the key as ignored.
-pub(super) fn is_legacy_key(key: &[u8], headers: &KnownHeaders<'_>) -> bool {
-    headers.user_agent.is_none()
-        && headers.timeout.is_some()
-        && key.len() == 32
-        && key.iter().all(u8::is_ascii_hexdigit)
-}

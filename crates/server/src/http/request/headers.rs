@@ -46,7 +46,6 @@ head! {
     /// Sent by browsers.
     origin "origin",
     fetch_site "sec-fetch-site",
-    user_agent "user-agent",
     authorization "authorization",
     request_id "x-request-id",
     consistency "ringwood-consistency",
@@ -57,6 +56,7 @@ head! {
     context "ringwood-context",
     timeout "ringwood-timeout-ms",
     epoch "ringwood-epoch",
+    term "ringwood-term",
     trace "ringwood-trace",
     traceparent "traceparent",
     content_type "content-type",

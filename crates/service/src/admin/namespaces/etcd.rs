@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_control::topology::{Feature, Generation, Refused, Topology};
+use ringwood_control::topology::{Generation, Refused, Topology};
 use ringwood_node::{EtcdRevisions, Mode, Namespace, NodeError, Policy, PolicyChange};
 use ringwood_strong::model::Revision;
 use tokio::time::{Instant, sleep};
@@ -12,9 +12,6 @@ use super::{Namespaces, POLL_INTERVAL};
 use crate::admin::RevisionRegister;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
-
-/// The namespace of an etcd client whose credential has no scope.
-pub const ETCD_NAMESPACE: &str = "etcd";
 
 /// How long a new namespace keeps its versions and its events, unless a client compacts them.
 const KEEP_SECONDS: u64 = 3600;
@@ -27,9 +24,8 @@ impl Namespaces<'_> {
         name: &str,
     ) -> Result<Arc<Namespace>> {
         self.record_etcd_revisions(Some(name)).await?;
-        // Until the cluster is upgraded, only the generation hides the revisions of a dropped namespace.
-        let generation = Generation::new(self.backend.node.has_dropped_namespace().into());
-        self.prepare_for_etcd(context, name, generation).await
+        self.prepare_for_etcd(context, name, Generation::FIRST)
+            .await
     }
 
     /// Like [`for_etcd`](Self::for_etcd), for a namespace whose generation must follow that of `revision`.
@@ -40,7 +36,6 @@ impl Namespaces<'_> {
         revision: Revision,
     ) -> Result<Arc<Namespace>> {
         // ORDER: `import etcd` drops the namespace after `NAMESPACE_EXISTS`, so other refusals come first.
-        self.backend.node.require(Feature::Etcd)?;
         let generation = Generation::of_index(revision.get())
             .after(0)
             .ok_or(Refused::GenerationsExhausted)?;
@@ -60,12 +55,9 @@ impl Namespaces<'_> {
         Ok(namespace)
     }
 
-    /// Makes sure that the revisions which clients have seen under an earlier release are on record. No client
+    /// Makes sure that the revisions which clients have seen are on record. No client
     /// has used the namespace `unused`.
-    pub(super) async fn record_etcd_revisions(
-        self,
-        unused: Option<&str>,
-    ) -> Result<Option<EtcdRevisions>> {
+    pub(super) async fn record_etcd_revisions(self, unused: Option<&str>) -> Result<EtcdRevisions> {
         let register = RevisionRegister(self.backend);
         register.update(unused, &|_, _| Ok(())).await
     }
@@ -80,7 +72,7 @@ impl Namespaces<'_> {
         let revisions = self.record_etcd_revisions(None).await?;
         let view = self.backend.node.groups().ok_or(NodeError::NoView)?;
         if namespace.policy().etcd_lift > 0
-            || revisions.is_some_and(|all| !all.keeps(namespace, revision))
+            || !revisions.keeps(namespace, revision)
             || view
                 .groups
                 .of(namespace.id())
@@ -101,7 +93,6 @@ impl Namespaces<'_> {
         name: &str,
         generation: Generation,
     ) -> Result<Arc<Namespace>> {
-        self.backend.node.require(Feature::Etcd)?;
         loop {
             let prepared = match self.backend.node.namespace(name) {
                 Ok(found) if found.policy().serves_etcd => return Ok(found),

@@ -57,7 +57,7 @@ impl Large<'_> {
     /// chunk and before the manifest, because an upload can outlast its token.
     ///
     /// # Errors
-    /// Those of a put and of `source`; `UPGRADE_REQUIRED` until all nodes support large values; or
+    /// Those of a put and of `source`, or
     /// `OVERLOADED` if `memory` stays used up. The key keeps its value unless the outcome says
     /// otherwise.
     pub async fn upload(

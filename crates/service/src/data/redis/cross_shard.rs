@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use ringwood_api::error::Code;
-use ringwood_control::topology::Feature;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::Namespace;
 use ringwood_redis::command::Command;
@@ -115,7 +114,6 @@ fn admit(
     commands: &[Command],
 ) -> Result<Arc<Namespace>> {
     let (node, namespace) = (strong.node(), strong.namespace());
-    node.require(Feature::ScriptsAcrossShards)?;
     node.admit_commands(namespace, commands.len() as u64)?;
     context.caller.spans_shards.store(true, Relaxed);
     Ok(match namespace.policy().requests_per_second {

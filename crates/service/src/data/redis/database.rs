@@ -17,7 +17,7 @@ use ringwood_redis::command::{Command, Scope};
 use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::{script, session};
-use ringwood_strong::model::{ShardId, Sharding, limits};
+use ringwood_strong::model::{Program, ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::reply_memory::ReplyMemory;
@@ -88,8 +88,10 @@ impl<'a> Database<'a> {
             }
             resolved => resolved?,
         };
-        context.caller.set_namespace(namespace.id());
-        Ok(Self::of(redis, namespace))
+        Ok(Self::of(
+            redis,
+            namespaces.admit(context.caller, namespace)?,
+        ))
     }
 
     pub(super) fn of(redis: Redis<'a>, namespace: Arc<Namespace>) -> Self {
@@ -143,9 +145,9 @@ impl<'a> Database<'a> {
             let Some(shard) = only_shard(&strong.sharding(), unchecked, &[]) else {
                 break 'program true;
             };
-            let is_extended = check_support(strong, commands)?;
             if let [command] = commands
                 && combine::accepts(strong, command)
+                && may_combine(strong, context)
             {
                 let combiner = &self.redis.state.combiner;
                 let ran = Box::pin(combiner.run(strong, context, shard, command, protocol));
@@ -167,9 +169,8 @@ impl<'a> Database<'a> {
                 let current = restarted.as_deref().unwrap_or(context);
                 let room = memory.room(strong);
                 let mut program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
-                if is_extended {
-                    script::omit_repeated_sources(&mut program, commands);
-                }
+                script::omit_repeated_sources(&mut program, commands);
+                confine_scripts(strong, &mut program, commands);
                 notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(current, program, &[]).await {
                     Ok(ran) => {
@@ -359,7 +360,6 @@ impl<'a> Database<'a> {
             .iter()
             .take_while(|one| script::is_call(one))
             .count()];
-        check_support(strong, calls)?;
         let replies =
             cross_shard::pipeline(self.redis, strong, context, calls, memory.room(strong)).await?;
         count_keys(strong, &calls[..replies.len()]);
@@ -390,7 +390,6 @@ async fn atomically(
     protocol: Protocol,
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
-    let is_extended = check_support(strong, commands)?;
     count_keys(strong, commands);
     let mut deadline = context.deadline;
     loop {
@@ -404,9 +403,8 @@ async fn atomically(
             Some(shard) => {
                 let room = memory.room(strong);
                 let mut program = pack_within(shard, commands, protocol, Batch::Transaction, room);
-                if is_extended {
-                    script::omit_repeated_sources(&mut program, commands);
-                }
+                script::omit_repeated_sources(&mut program, commands);
+                confine_scripts(strong, &mut program, commands);
                 notify::prepare(strong, &mut program);
                 let wrap = |mut replies: Vec<Bytes>| {
                     notify::publish(strong, context, &mut replies);
@@ -440,14 +438,19 @@ async fn atomically(
     }
 }
 
-/// Checks that every member of the cluster can run `commands` and store their data. Returns whether
-/// any of them needs peer protocol 12, as scripts do.
-fn check_support(strong: Strong<'_>, commands: &[Command]) -> Result<bool> {
-    let specs = commands.iter().map(Command::spec);
-    let mut extended = specs.filter(|spec| spec.is_extended());
-    extended.try_fold(false, |_, spec| {
-        strong.require_extended_redis(spec.writes()).map(|()| true)
-    })
+/// Returns whether a command may share a program with those of other connections. The sender's handle admits
+/// the whole program, so all must be ordinary clients of a primary.
+fn may_combine(strong: Strong<'_>, context: &RequestContext<'_>) -> bool {
+    context.caller.term.is_none() && strong.namespace().check_writable().is_ok()
+}
+
+/// Lets scripts run although the role of the namespace permits no write. They fail at their first write.
+#[inline]
+fn confine_scripts(strong: Strong<'_>, program: &mut Program, commands: &[Command]) {
+    if strong.namespace().check_writable().is_err() {
+        let is_confined = |one: &Command| script::is_call(one) || !one.spec().writes();
+        program.is_read_only = commands.iter().all(is_confined);
+    }
 }
 
 /// Returns whether any of `commands` may write.

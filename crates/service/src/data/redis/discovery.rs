@@ -14,7 +14,6 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
 use ringwood_api::json::NodeState;
-use ringwood_control::topology::Feature;
 use ringwood_node::DefaultLevel;
 use ringwood_protocol::view::ViewNode;
 use ringwood_redis::command::{Command, Group};
@@ -28,7 +27,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Redis;
 use crate::error::{Result, ServiceError};
-use crate::runtime::{Member, RedisRequest, RolesRequest, RosterRequest};
+use crate::runtime::{Member, RolesRequest};
 
 /// The time between two polls of each peer. In a large cluster it grows with the number of peers.
 const TICK: Duration = Duration::from_millis(500);
@@ -205,28 +204,19 @@ fn directory(redis: Redis<'_>, local: SocketAddr) -> Directory {
         options.advertised(role, own)
     };
     let main = redis.backend.resp_address().unwrap_or(local);
-    let names_itself = !knows_health_of_peers(redis);
     let roster = redis.backend.replication.redis.roster();
     let mut directory =
         (roster.directory(node)).unwrap_or_else(|| Directory::alone(unlisted(None, main)));
-    let listed = directory
-        .listeners
-        .iter()
-        .find(|one| one.node == node)
-        .cloned();
+    let is_listed = directory.listeners.iter().any(|one| one.node == node);
     if let Some(role) = options.role_at(local) {
         directory.listeners = roster.peers_with(role.mode).cloned().collect();
         // A leaving node lists itself only if no peer has the role.
-        if listed.is_some() || directory.listeners.is_empty() {
+        if is_listed || directory.listeners.is_empty() {
             let own = roster.roles.iter().find(|(mode, _)| *mode == role.mode);
             let own = own.map_or_else(|| unlisted(Some(role), role.listen), |(_, own)| own.clone());
             directory.listeners.push(own);
             directory.listeners.sort();
         }
-    }
-    if let Some(own) = listed.filter(|_| names_itself) {
-        directory.primary = own;
-        directory.replicas.clear();
     }
     directory
 }
@@ -266,7 +256,7 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
         peers.retain(|one| one.state.is_active());
         let tick = TICK.max(TICK_PER_PEER * u32::try_from(peers.len()).unwrap_or(0));
         let next_tick = Instant::now() + tick;
-        let Some(own) = own.filter(|_| backend.node.supports(Feature::ExtendedRedis)) else {
+        let Some(own) = own else {
             sleep_until(next_tick).await;
             continue;
         };
@@ -281,7 +271,7 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
                 .iter()
                 .map(|one| (one.id.get(), one.region == own.region)),
         );
-        polls.extend(peers.into_iter().map(|peer| poll(redis, member, peer)));
+        polls.extend(peers.into_iter().map(|peer| poll(member, peer)));
         let options = redis.options();
         let describe = |role: &RoleListener| {
             (
@@ -305,29 +295,11 @@ pub(super) async fn follow_peers(redis: Redis<'_>) {
     }
 }
 
-async fn poll(redis: Redis<'_>, member: &Member, peer: ViewNode) -> Option<(u64, Report, Roles)> {
-    let (peers, until) = (member.peers(), Instant::now() + POLL_TIMEOUT);
-    if redis.backend.node.supports(Feature::ListenerRoles) {
-        let (report, roles) = peers
-            .call(peer.id, &RolesRequest::Report, until)
-            .await
-            .ok()?;
-        return Some((peer.id.get(), report, roles));
-    }
-    let report = match knows_health_of_peers(redis) {
-        true => peers
-            .call(peer.id, &RosterRequest::Report, until)
-            .await
-            .ok()?,
-        false => {
-            let bound = peers
-                .call(peer.id, &RedisRequest::Address, until)
-                .await
-                .ok()?;
-            Report::of_listener(bound.and_then(|text| Some(listener_of(&peer, text.parse().ok()?))))
-        }
-    };
-    Some((peer.id.get(), report, Roles::new()))
+async fn poll(member: &Member, peer: ViewNode) -> Option<(u64, Report, Roles)> {
+    let until = Instant::now() + POLL_TIMEOUT;
+    let answer = member.peers().call(peer.id, &RolesRequest::Report, until);
+    let (report, roles) = answer.await.ok()?;
+    Some((peer.id.get(), report, roles))
 }
 
 /// Records the response of a peer, and announces its Sentinel port if that was not listed.
@@ -383,7 +355,7 @@ fn review(redis: Redis<'_>, own: &Listener, voters: &[NodeId]) {
     let is_broken = !is_healthy && has_alternative && backend.node.placement().is_known();
     set_shedding(redis, options.shed_clients && (is_cut_off || is_broken));
     state.may_shed_soon.store(may_shed_soon, Relaxed);
-    let has_switched = old != new && knows_health_of_peers(redis);
+    let has_switched = old != new;
     for name in options.sentinel_names.iter().filter(|_| has_switched) {
         for event in sentinel::switch_events(name, &old, &new) {
             redis.hub().deliver(&event);
@@ -398,7 +370,7 @@ fn review(redis: Redis<'_>, own: &Listener, voters: &[NodeId]) {
 /// Publishes the changes of the replicas since those that were `announced`, and updates that list.
 fn announce_replicas(redis: Redis<'_>, own: u64, announced: &mut Vec<Listener>) {
     let directory = redis.backend.replication.redis.roster().directory(own);
-    let Some(directory) = directory.filter(|_| knows_health_of_peers(redis)) else {
+    let Some(directory) = directory else {
         return;
     };
     if directory.replicas != *announced {
@@ -456,12 +428,6 @@ fn may_serve_eventual(redis: Redis<'_>, has_peer: bool) -> bool {
         let levels = [policy.read_consistency, policy.write_consistency];
         !policy.is_strong() && (has_peer || levels.contains(&Some(DefaultLevel::One)))
     })
-}
-
-/// Returns whether the peers report more than their address. Until they do, each node names itself as
-/// the primary.
-fn knows_health_of_peers(redis: Redis<'_>) -> bool {
-    redis.backend.node.supports(Feature::ListenerReports)
 }
 
 fn is_healthy(redis: Redis<'_>) -> bool {

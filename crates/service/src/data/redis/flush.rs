@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_control::topology::Feature;
 use ringwood_redis::command::args::Keyword;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::resp::Reply;
@@ -49,6 +48,7 @@ pub(super) async fn all(redis: Redis<'_>, context: &RequestContext<'_>) -> Resul
     });
     for namespace in &namespaces {
         Guard::check(redis.backend, Risk::Namespace(namespace, "flushed"))?;
+        namespace.check_writable()?;
     }
     for (cleared, namespace) in namespaces.into_iter().enumerate() {
         let context = RequestContext {
@@ -101,30 +101,18 @@ async fn one_of_all(database: &Database<'_>, context: &RequestContext<'_>) -> Re
 }
 
 async fn clear(database: &Database<'_>, context: &RequestContext<'_>) -> Result<()> {
-    let node = &database.redis.backend.node;
     let keeps_versions = database.namespace.policy().keep_versions_seconds.is_some();
-    let is_large = keeps_versions
-        && node.supports(Feature::FlushSteps)
-        && database.size(context).await > Some(ATOMIC_KEYS_MAX);
+    let is_large = keeps_versions && database.size(context).await > Some(ATOMIC_KEYS_MAX);
     if !is_large {
         match database.run_bare(context, "flushdb").await {
             Ok(reply) if reply[..] == *b"+OK\r\n" => return Ok(()),
             Ok(_) => return Err(ServiceError::unexpected_write_reply()),
-            // This also works during an upgrade. Only a leader that knows steps refuses a flush for
-            // its size, and a step logs ordinary deletes.
+            // The leader refuses a flush that is too large for one entry.
             Err(error) if error.code() == Code::TransactionTooLarge => {}
             Err(error) => return Err(error),
         }
     }
-    let flushed = database.strong()?.flush_in_steps(context).await;
-    // The leader of another shard may run an earlier release, which cannot decode a step.
-    if let Err(error) = &flushed
-        && error.code() == Code::TransactionInvalid
-        && let Err(cause) = node.require(Feature::FlushSteps)
-    {
-        return Err(ServiceError::from(cause).with_outcome(error.outcome()));
-    }
-    flushed
+    database.strong()?.flush_in_steps(context).await
 }
 
 fn begin<'a>(
@@ -132,6 +120,7 @@ fn begin<'a>(
     context: &RequestContext<'_>,
     name: &str,
 ) -> Result<Guard<'a>> {
+    database.namespace.check_writable()?;
     let risk = Risk::Namespace(&database.namespace, "flushed");
     let operation = format!("{name} of namespace {}", database.namespace.name());
     Guard::begin(database.redis.backend, context, risk, operation)

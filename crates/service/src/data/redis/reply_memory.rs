@@ -9,7 +9,6 @@
 //! - `room-1`: a connection holds no memory for replies while it waits for some.
 
 use ringwood_api::error::Code;
-use ringwood_control::topology::Feature;
 use ringwood_redis::interpreter::exceeded_limit;
 use ringwood_strong::model::Error;
 use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
@@ -36,8 +35,6 @@ pub(super) struct ReplyMemory<'a> {
     room: usize,
     /// The room that recent commands have needed.
     expected: usize,
-    /// Whether every leader is known to accept a program with a room.
-    is_supported: bool,
 }
 
 impl<'a> ReplyMemory<'a> {
@@ -48,7 +45,6 @@ impl<'a> ReplyMemory<'a> {
             reservation: None,
             room: FREE_ROOM,
             expected: 0,
-            is_supported: false,
         }
     }
 
@@ -67,12 +63,7 @@ impl<'a> ReplyMemory<'a> {
         {
             (self.reservation, self.room) = (Some(spare), self.expected);
         }
-        self.is_supported = self.is_supported || node.supports(Feature::Scheduling);
-        if self.is_supported {
-            self.room
-        } else {
-            OUTPUT_LEN_MAX
-        }
+        self.room
     }
 
     /// Makes room for replies of `len` bytes. Returns `false` if that would have to wait.

@@ -7,7 +7,6 @@ mod registry;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_control::topology::Feature;
 use ringwood_redis::command::{Command, Id, Scope, Spec};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::script::{
@@ -52,15 +51,12 @@ impl<'a> Scripts<'a> {
             let detail = "scripts are turned off on this node, because limits.script_bytes is 0";
             return Err(ServiceError::new(Code::Forbidden, detail));
         }
-        redis.backend.node.require(Feature::ExtendedRedis)?;
         let time = context.deadline.timeout() / TIMEOUT_DIVISOR;
         let prefix = context.principal().scope().map_or("", |scope| scope.prefix);
         let (node, name) = (&redis.backend.node, session.database().namespace());
         let flush = match node.in_namespace(name, |one| one.policy().protected) {
-            Ok(true) => Some(Flush::Refused),
-            _ => node
-                .supports(Feature::ProtectedNamespaces)
-                .then_some(Flush::Reported),
+            Ok(true) => Flush::Refused,
+            _ => Flush::Reported,
         };
         let tracked = session
             .client()
@@ -69,19 +65,17 @@ impl<'a> Scripts<'a> {
                 true => Tracked::ReadsAndWrites,
                 false => Tracked::Writes,
             });
-        // An earlier leader lists the keys only as for the audit log, and fails if they are too many.
-        let is_known = node.supports(Feature::TrackedScripts);
         let caller = Caller {
             prefix: Bytes::copy_from_slice(prefix.as_bytes()),
             is_resp3: session.protocol() == Protocol::Resp3,
-            is_audited: redis.gate.has_audit_log() || !is_known && tracks_reads(session),
+            is_audited: redis.gate.has_audit_log(),
             limits: Limits {
                 time_ms: time.as_millis().try_into().unwrap_or(u64::MAX),
                 memory,
             },
             flush,
             realm: Some(notify::realm_of(name, context.principal())),
-            tracked: tracked.filter(|_| is_known),
+            tracked,
         };
         Ok(Self {
             context,

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_control::topology::Feature;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::NodeError;
 use ringwood_redis::command::Command;
@@ -189,8 +188,6 @@ pub(super) fn setting(strong: Strong<'_>, seed: u64) -> Setting {
         seed,
         value_len_max: node.value_len_max(namespace),
         string_len_max: node.string_len_max(namespace) as usize,
-        annotates_heads: node.supports(Feature::AnnotatedHeads),
-        has_long_elements: node.supports(Feature::LongElements),
         default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
     }
 }

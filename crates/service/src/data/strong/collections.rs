@@ -105,16 +105,18 @@ impl Strong<'_> {
                 self.on_shard_of(&key, &context.deadline, read).await
             }
             Some(cut) => {
-                // A snapshot stays in its shard after a split.
-                let sharding = self.sharding();
-                let pinned = cut
-                    .revisions()
-                    .iter()
-                    .find(|(shard, _)| sharding.owns(*shard, &key));
-                let shard = pinned.map_or_else(|| sharding.of_key(&key), |&(shard, _)| shard);
+                let shard = self.pinned_shard(&cut, &key);
                 self.read_part(context, shard, key, range, Some(cut)).await
             }
         }
+    }
+
+    /// Returns the shard that has `key` in the snapshot `cut`. A snapshot stays in its shard after a split.
+    pub(super) fn pinned_shard(self, cut: &WatchCursor, key: &[u8]) -> ShardId {
+        let sharding = self.sharding();
+        let mut shards = cut.revisions().iter().map(|&(shard, _)| shard);
+        let pinned = shards.find(|&shard| sharding.owns(shard, key));
+        pinned.unwrap_or_else(|| sharding.of_key(key))
     }
 
     /// Leaves the expired fields of a hash out of `page`.
@@ -154,7 +156,7 @@ impl Strong<'_> {
     }
 
     /// Runs read-only operations on the present state of a shard, or on its snapshot.
-    async fn read_shard(
+    pub(super) async fn read_shard(
         self,
         context: &RequestContext<'_>,
         shard: ShardId,
@@ -182,6 +184,8 @@ impl Strong<'_> {
     /// The call can be repeated until the next part is stored. Only an idempotency key makes a later
     /// repetition harmless.
     ///
+    /// If the part `is_atomic`, readers see the old value of `key` until the last part is stored.
+    ///
     /// # Errors
     /// `PRECONDITION_FAILED` if the earlier parts are missing, or the errors of
     /// [`Strong::transact`].
@@ -190,6 +194,7 @@ impl Strong<'_> {
         context: &RequestContext<'_>,
         key: Bytes,
         part: CollectionPart,
+        is_atomic: bool,
         write: StrongWrite,
     ) -> Result<Committed<OpResult>> {
         let CollectionPart {
@@ -203,10 +208,6 @@ impl Strong<'_> {
             let detail = "a part needs at least one element; delete the key to remove them all";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
-        if matches!(kind, CollectionType::Stream | CollectionType::String) {
-            self.require_extended_redis(true)?;
-        }
-        self.check_field_expiry(kind, &elements)?;
         let must_wait = has_more && has_field_expiry(kind, &elements);
         let part = Part {
             kind: stored_kind(kind),
@@ -214,7 +215,16 @@ impl Strong<'_> {
             elements,
             expires_at,
         };
+        let is_hidden = is_atomic && (offset > 0 || has_more);
+        if is_hidden {
+            self.node().require(Feature::CollectionPatches)?;
+        }
         let request = match (must_wait, key.clone()) {
+            (_, key) if is_hidden => Remote::WriteHiddenPart {
+                key,
+                part,
+                is_last: !has_more,
+            },
             (true, key) => Remote::WriteEarlyPart { key, part },
             (false, key) => Remote::WritePart { key, part },
         };
@@ -263,9 +273,6 @@ impl Strong<'_> {
                           other types cannot have";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
-        // An edit creates no collection, so it needs no newer format.
-        self.require_extended_redis(false)?;
-        self.check_field_expiry(kind, new.as_slice())?;
         let edit = Edit {
             kind: stored_kind(kind),
             position,
@@ -293,22 +300,14 @@ impl Strong<'_> {
             expires_at,
         }))
     }
-
-    /// Checks that every member can store the expiry times of the `elements` of a hash.
-    fn check_field_expiry(self, kind: CollectionType, elements: &[Element]) -> Result<()> {
-        if has_field_expiry(kind, elements) {
-            self.backend.node.require(Feature::AnnotatedHeads)?;
-        }
-        Ok(())
-    }
 }
 
 fn has_field_expiry(kind: CollectionType, elements: &[Element]) -> bool {
     kind == CollectionType::Hash && elements.iter().any(|one| one.expires_at().is_some())
 }
 
-/// Decodes the output of a program that stores a part or applies an edit.
-fn is_applied(result: &OpResult) -> Result<bool> {
+/// Decodes the output of a program that stores a part, or applies an edit or a patch.
+pub(super) fn is_applied(result: &OpResult) -> Result<bool> {
     let output = match result {
         OpResult::Ran { output } => Remote::output(output),
         _ => None,

@@ -14,7 +14,7 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
 impl Strong<'_> {
-    /// Deletes all keys. Each step has the whole time limit of the request. The leaders need peer protocol 17.
+    /// Deletes all keys. Each step has the whole time limit of the request.
     ///
     /// # Errors
     /// Those of [`Strong::transact`]. After the first step, the outcome is unknown.

@@ -110,8 +110,7 @@ impl<'a> Strong<'a> {
     /// Lists up to `limit` leases of one shard, and returns them with the cursor of the next page.
     ///
     /// # Errors
-    /// Fails if the limit or the cursor is invalid, if the shard is unavailable, or with
-    /// `UPGRADE_REQUIRED`.
+    /// Fails if the limit or the cursor is invalid, or if the shard is unavailable.
     pub async fn leases(
         self,
         context: &RequestContext<'_>,

@@ -12,7 +12,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_node::NodeError;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
 use ringwood_strong::model::{
@@ -29,8 +28,6 @@ use crate::error::{Result, ServiceError};
 /// the following rate.
 const LARGE_LEN: usize = 15 << 20;
 const BYTES_PER_SECOND: usize = 2 << 20;
-/// The size of a page of changed keys, in bytes, while replicas cannot omit the values.
-const CHANGES_LEN: u32 = 1 << 20;
 
 /// The state of a key at one moment. Programs that are guarded by it run only if the key has not been
 /// written, deleted or created since.
@@ -64,23 +61,10 @@ impl Strong<'_> {
         (self.backend.node).count_strong_key(self.namespace, key, is_write);
     }
 
-    /// Checks that every member supports [`Feature::ExtendedRedis`]. For a request that `writes`, it
-    /// also raises the format of the data directory.
-    ///
-    /// # Errors
-    /// `UPGRADE_REQUIRED`, or the error of a synced write.
-    pub fn require_extended_redis(self, writes: bool) -> Result<()> {
-        let node = &self.backend.node;
-        match writes {
-            true => Ok(node.enable_extended_redis()?),
-            false => Ok(node.require(Feature::ExtendedRedis)?),
-        }
-    }
-
     /// Runs a program atomically, unless one of the `watched` keys has changed.
     ///
     /// # Errors
-    /// The error of the program, `UPGRADE_REQUIRED`, or the error of an unavailable shard.
+    /// The error of the program, or the error of an unavailable shard.
     pub async fn run(
         self,
         context: &RequestContext<'_>,
@@ -171,7 +155,7 @@ impl Strong<'_> {
         self.waiters.unless_stopping(first).await?
     }
 
-    /// Like [`events`](Self::events) for all keys, but the values may be missing. It therefore works in a
+    /// Like [`events`](Self::events) for all keys, but without the values. It therefore works in a
     /// namespace without history, whose shards keep their entries briefly while they are watched.
     pub(crate) async fn changed_keys(
         self,
@@ -182,11 +166,7 @@ impl Strong<'_> {
         let request = Request::Watch(WatchRequest {
             range: KeyRange::ALL,
             cursor,
-            len_max: if self.node().supports(Feature::KeysOnlyWatches) {
-                Event::KEYS_ONLY
-            } else {
-                CHANGES_LEN
-            },
+            len_max: Event::KEYS_ONLY,
             wait,
         });
         match self.call(request, deadline).await? {

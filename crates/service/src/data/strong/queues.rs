@@ -1,7 +1,4 @@
 //! [`Place`]: one waiter's place in the wait queues that the leaders of its shards keep.
-//!
-//! The queues exist once every member of the cluster supports them. Until then a waiter watches its
-//! keys and races with the other waiters, and no keys can be claimed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{select_all, try_join_all};
-use ringwood_control::topology::Feature;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::Namespace;
 use ringwood_strong::client::{Request, Response};
@@ -48,7 +44,7 @@ impl<'a> Strong<'a> {
         self.claimant(keys).claim(deadline).await
     }
 
-    /// Like [`claim`](Self::claim), for all keys of the namespace. It needs peer protocol 15.
+    /// Like [`claim`](Self::claim), for all keys of the namespace.
     pub(crate) async fn claim_all(self, deadline: &Deadline) -> Option<Place<'a>> {
         let (mut place, all) = (
             self.claimant(&[]),
@@ -127,9 +123,6 @@ impl<'a> Place<'a> {
 
     /// Waits until each of the shards has a leader that a majority follows.
     pub(crate) async fn confirm_leaders(&mut self, deadline: &Deadline) -> Result<()> {
-        if !self.has_queues() {
-            return Ok(());
-        }
         self.regroup();
         let confirm = |shard| self.call(shard, QueueRequest::ConfirmLeader, deadline);
         let calls = Vec::from_iter(self.keys.keys().copied().map(confirm));
@@ -149,7 +142,7 @@ impl<'a> Place<'a> {
     /// Waits, without a time limit, until one of the keys exists and this waiter is first for it.
     pub(crate) async fn turn(&mut self, context: &RequestContext<'_>) -> Result<()> {
         if !self.begin() {
-            return self.watch(context).await;
+            return Ok(());
         }
         loop {
             self.regroup();
@@ -188,10 +181,10 @@ impl<'a> Place<'a> {
         Some(self)
     }
 
-    /// Notes that the waiter is about to join, and returns whether there are queues to join.
+    /// Notes that the waiter is about to join, and returns whether it has any keys.
     fn begin(&mut self) -> bool {
         self.regroup();
-        self.has_joined = self.has_queues() && !self.keys.is_empty();
+        self.has_joined = !self.keys.is_empty();
         self.has_joined
     }
 
@@ -218,23 +211,6 @@ impl<'a> Place<'a> {
                     .push(key);
             }
         }
-    }
-
-    fn has_queues(&self) -> bool {
-        self.backend.node.supports(Feature::WaitQueues)
-    }
-
-    /// Waits until one of the keys may exist, in a cluster without queues.
-    async fn watch(&self, context: &RequestContext<'_>) -> Result<()> {
-        let (strong, mut absent) = (self.strong(), Vec::new());
-        for key in Vec::from_iter(self.keys().cloned()) {
-            let Watched { key, check } = strong.watch_key(context, key).await?;
-            match check {
-                Check::AbsentSince { revision } => absent.push((key, revision)),
-                _ => return Ok(()),
-            }
-        }
-        strong.changed(context, &absent, LONG_POLL).await
     }
 
     /// Waits up to `wait` for the turn in one shard, and returns whether it has come.

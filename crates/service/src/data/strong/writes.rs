@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Reason};
-use ringwood_control::topology::Feature;
 use ringwood_node::{BatchItem, Namespace, NodeError, Put, Ttl};
 use ringwood_protocol::quorum::Level;
 use ringwood_strong::client::{RangeToken, Request, Response};
@@ -144,7 +143,7 @@ impl<'a> Strong<'a> {
     /// Replaces the time to live of `key`, which keeps its value and its lease and gets a new revision.
     ///
     /// # Errors
-    /// `KEY_NOT_FOUND`, `TTL_INVALID`, `UPGRADE_REQUIRED`, or the errors of [`Strong::write`].
+    /// `KEY_NOT_FOUND`, `TTL_INVALID`, or the errors of [`Strong::write`].
     pub async fn expire(
         self,
         context: &RequestContext<'_>,
@@ -154,7 +153,6 @@ impl<'a> Strong<'a> {
         write: StrongWrite,
     ) -> Result<Committed<OpResult>> {
         let expiry = Self::expiry(self.namespace, ttl)?;
-        self.node().require(Feature::Expire)?;
         let operation = Operation::Expire { key, expiry };
         let done = self.write(context, operation, checks, write).await?;
         match done.result {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, Space};
+use ringwood_control::topology::Space;
 use ringwood_node::cluster::SpaceRequest;
 use ringwood_node::cluster::growth::{LoadReports, LoadRequest};
 use ringwood_node::{
@@ -51,11 +51,8 @@ impl Member {
     }
 
     /// Measures the disk space of the `nodes` that respond `within` this time. `nodes` may include this
-    /// node. The space is unknown until every member can report it.
+    /// node.
     pub async fn space(&self, mut nodes: Vec<NodeId>, within: Duration) -> Space {
-        if !self.node.supports(Feature::SpaceReports) {
-            return Space::default();
-        }
         let (node, me) = (self.node.clone(), self.node.identity().node);
         nodes.retain(|&one| one != me);
         let own = tokio::time::timeout(within, spawn_blocking(move || node.space_report()));
@@ -127,11 +124,7 @@ impl Member {
         is_wanted: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Result<Option<String>, Failure>)> {
         let mut nodes = Vec::new();
-        if let Some(view) = self
-            .node
-            .view()
-            .filter(|_| self.node.supports(Feature::ExtendedRedis))
-        {
+        if let Some(view) = self.node.view() {
             nodes.extend(
                 view.nodes()
                     .iter()

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use ringwood_control::protections::DemandsReport;
-use ringwood_control::topology::Feature;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::anti_entropy::PushRequest;
 use ringwood_node::cluster::SpaceRequest;
@@ -96,6 +95,16 @@ impl MemberRpcHandler {
                 let response = spawn_blocking(move || node.seal(&request));
                 Some(response.await.ok()?.to_vec())
             }
+            Kind::BootRequest => {
+                let point = Encoded::decode(&payload).ok()?;
+                Some(self.node.has_undone(&point).to_vec())
+            }
+            Kind::TermRequest => {
+                let request = Encoded::decode(&payload).ok()?;
+                let node = self.node.clone();
+                let report = spawn_blocking(move || node.confirm_term(&request));
+                Some(report.await.ok()?.ok()?.to_vec())
+            }
             Kind::UploadProbe => {
                 let (probe, node) = (Encoded::decode(&payload).ok()?, self.node.clone());
                 let report = spawn_blocking(move || node.answer_upload_probe(&probe)).await;
@@ -145,10 +154,7 @@ impl MemberRpcHandler {
             }
             Kind::FaultsRequest => {
                 FaultsRequest::decode(&payload).ok()?;
-                let mut faults =
-                    Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));
-                let is_upgraded = self.node.supports(Feature::SelfHealing);
-                faults.retain(|fault| is_upgraded || !fault.needs_healing_feature());
+                let faults = Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));
                 Some(Encoded::to_vec(&faults))
             }
             Kind::CatchUpRequest => {

@@ -13,8 +13,7 @@ use crate::task::TaskSet;
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Member {
-    /// Returns the version reports of the `nodes` that send one within 500 ms. Releases before
-    /// 0.5.0 send none. `nodes` may include this node.
+    /// Returns the version reports of the `nodes` that send one within 500 ms. `nodes` may include this node.
     pub async fn versions(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, VersionReport> {
         let until = Instant::now() + REPORT_TIMEOUT;
         let mut asking = TaskSet::new();

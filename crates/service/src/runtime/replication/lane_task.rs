@@ -186,9 +186,7 @@ impl LaneIo<()> for Io<'_> {
     fn cancel_reads(&mut self, to: NodeId, cancel: CancelReads) {
         if to == self.driver.node.identity().node {
             self.driver.cancel_reads(to, cancel);
-        } else if let Some(peers) = self.driver.peers.get()
-            && peers.supports(to, Kind::CancelReads)
-        {
+        } else if let Some(peers) = self.driver.peers.get() {
             peers.send(to, Kind::CancelReads, cancel.to_vec());
         }
     }
@@ -238,22 +236,14 @@ async fn call_batch(
     let calls = batch.senders();
     let until = calls.iter().map(|call| call.until).max();
     let (peers, until) = (driver.peers.get().zip(until)).ok_or(Failure::Unreachable)?;
-    let is_timed = peers.supports(to, Kind::TimedReplicaBatch);
-    if !is_timed && !peers.supports(to, Kind::ReplicaBatch) {
-        return Err(Failure::Refused);
-    }
     driver.batches.fetch_add(1, Relaxed);
     driver.batched.fetch_add(calls.len() as u64, Relaxed);
     let (now, until) = (driver.time(Instant::now()), driver.instant(until));
-    let replies = if is_timed {
-        let terms = |one: &ReplicaCall| RequestTerms::new(one.until.since(now), one.coordinator());
-        let timed = TimedBatch {
-            terms: calls.iter().map(terms).collect(),
-            batch: Cow::Borrowed(batch.requests()),
-        };
-        peers.call(to, &timed, until).await
-    } else {
-        peers.call(to, batch.requests(), until).await
+    let terms = |one: &ReplicaCall| RequestTerms::new(one.until.since(now), one.coordinator());
+    let timed = TimedBatch {
+        terms: calls.iter().map(terms).collect(),
+        batch: Cow::Borrowed(batch.requests()),
     };
+    let replies = peers.call(to, &timed, until).await;
     Ok(driver.node.replica().unwrap_batch(replies?))
 }

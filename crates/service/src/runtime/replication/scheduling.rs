@@ -37,8 +37,7 @@ impl ReplicationDriver {
             let me = self.node.identity().node;
             let region = view.region_of(me);
             for node in view.nodes() {
-                if node.id != me && node.region == region && peers.supports(node.id, Kind::Pressure)
-                {
+                if node.id != me && node.region == region {
                     peers.send(node.id, Kind::Pressure, pressure.to_vec());
                 }
             }

@@ -125,7 +125,6 @@ impl Overwrite {
             with_settings: false,
             settings: Box::default(),
             staging: Some(StagedRestore::default()),
-            clears: None,
             resumes: None,
         };
         Job::new(String::new(), 1, Work::Restore(restore), 0)

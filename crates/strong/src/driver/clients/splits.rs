@@ -106,14 +106,8 @@ impl Clients {
             },
             _ => None,
         };
-        let mut running = match Client::start(
-            now,
-            &layout,
-            request,
-            deadline,
-            self.has_queues,
-            &mut self.new_calls,
-        ) {
+        let mut running = match Client::start(now, &layout, request, deadline, &mut self.new_calls)
+        {
             Ok(client) => Running::new(client, namespace, deadline, durability, on_outage),
             Err(error) => return self.outcomes.push((id, Err(error))),
         };

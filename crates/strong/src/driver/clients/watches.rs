@@ -165,14 +165,7 @@ impl Clients {
             }
             Next::Leave(request) => Request::Watch(request),
         };
-        match Client::start(
-            now,
-            layout,
-            request,
-            deadline,
-            self.has_queues,
-            &mut self.new_calls,
-        ) {
+        match Client::start(now, layout, request, deadline, &mut self.new_calls) {
             Ok(client) => {
                 self.run(
                     id,

@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, Generation};
+use ringwood_control::topology::Generation;
 use ringwood_protocol::Time;
 
 use super::Copy;
@@ -70,10 +70,7 @@ impl Group {
         let generation = config.group.generation;
         self.doubt.take_if(|one| one.slot != slot);
         // A copy that is known to be wrong must not replace the others.
-        if !store.is_damaged(slot)
-            || store.is_outvoted(slot)
-            || !self.host.supports(Feature::AssembledSnapshots)
-        {
+        if !store.is_damaged(slot) || store.is_outvoted(slot) {
             self.doubt = None;
             return;
         }

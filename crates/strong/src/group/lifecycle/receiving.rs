@@ -4,8 +4,6 @@
 //! decides whether to accept an offered snapshot, and switches to the new slot once it is complete.
 //! `snapshot::receive` stores the chunks.
 
-use ringwood_control::topology::Feature;
-
 use super::Copy;
 use crate::format::Slot;
 use crate::group::founding::Start;
@@ -80,10 +78,7 @@ impl Group {
         let group = &self.config.as_ref()?.group;
         let permit = self.host.receiving.acquire(group, member.host())?;
         let slot = self.host.store.allocate();
-        let logged_len = match self.host.supports(Feature::BulkTransfers) {
-            true => LOGGED_CHUNKS * self.host.settings.chunk_len(),
-            false => usize::MAX,
-        };
+        let logged_len = LOGGED_CHUNKS * self.host.settings.chunk_len();
         let incoming = Incoming::new(
             now.monotonic,
             chunk,

@@ -29,7 +29,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
 
@@ -160,8 +159,7 @@ impl Replica {
             return;
         };
         let mut lenders = Vec::from_iter(self.raft.followers().filter(|one| {
-            self.host.supports(Feature::AssembledSnapshots)
-                && one.is_active
+            one.is_active
                 && one.matched >= record.floor.index.max(Index::new(1))
                 && (one.id != to || leadership.patients.contains_key(&to))
         }));
@@ -306,15 +304,10 @@ impl Replica {
         };
         let stuck_at = assembly.wanted_key().cloned();
         if assembler.stuck_at != stuck_at {
-            let advice = if self.host.supports(Feature::AssembledSnapshots) {
-                "Start all nodes. If this lasts, `ringwood status` names the doubtful keys"
-            } else {
-                "Run `ringwood cluster upgrade finish`, so that the other copies can supply them"
-            };
             tracing::error!(
                 %group,
                 "no current copy of the shard has supplied some of its rows, so no copy can be replaced; the other \
-                 keys are still served. {advice}"
+                 keys are still served. Start all nodes. If this lasts, `ringwood status` names the doubtful keys"
             );
         }
         assembler.stuck_at = stuck_at;

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use ringwood_control::topology::Feature;
 use ringwood_protocol::raft::Index;
 
 use super::{Replica, Turn};
@@ -29,7 +28,7 @@ pub(super) struct Comparison {
 
 impl Replica {
     pub(super) fn start_comparison(&mut self, turn: &mut Turn<'_>) {
-        if self.is_serving() && !self.is_alone() && self.host.supports(Feature::SelfHealing) {
+        if self.is_serving() && !self.is_alone() {
             let index = self.raft.last();
             self.send_to_all(&Body::Compare { index }, turn);
             self.on_compare(index, turn);

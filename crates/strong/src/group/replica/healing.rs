@@ -16,7 +16,6 @@
 
 use std::time::Duration;
 
-use ringwood_control::topology::Feature;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
 
@@ -103,16 +102,9 @@ impl Replica {
 
     #[cold]
     pub(super) fn ask_for_snapshot(&mut self, leader: Member, turn: &mut Turn<'_>) {
-        if self.host.supports(Feature::SelfHealing) {
-            self.clock.wake(turn.time());
-            self.send(
-                leader,
-                Body::Damaged {
-                    last: self.log_end(),
-                },
-                turn,
-            );
-        }
+        self.clock.wake(turn.time());
+        let last = self.log_end();
+        self.send(leader, Body::Damaged { last }, turn);
     }
 
     /// INVARIANT healing-1: returns whether the snapshot `new` may replace this damaged copy.
@@ -141,7 +133,7 @@ impl Replica {
             .entry(from)
             .or_insert(Patient { since: now, until });
         patient.until = until;
-        let is_due = assembly_delay.is_some_and(|delay| now.since(patient.since) >= delay);
+        let is_due = now.since(patient.since) >= assembly_delay;
         let has_source = !must_assemble || (is_due && leadership.assembler.may_start(now));
         let can_heal = leadership.is_serving && has_source && !leadership.full.contains_key(&from);
         let awaits_snapshot = can_heal && is_withholding(patient.since, now);
@@ -197,22 +189,18 @@ impl Replica {
         })
     }
 
-    /// Returns how long a damaged leader tries to hand over before it assembles a snapshot for `patient`,
-    /// or `None` if it cannot borrow rows yet.
-    fn assembly_delay(&self, patient: Member) -> Option<Duration> {
+    /// Returns how long a damaged leader tries to hand over before it assembles a snapshot for `patient`.
+    fn assembly_delay(&self, patient: Member) -> Duration {
         let voters = self.raft.members().voters();
         let others = self
             .raft
             .followers()
             .filter(|one| one.is_active && one.id != patient && voters.contains(&one.id));
-        let delay = if 2 * (1 + others.count()) > voters.len() {
+        if 2 * (1 + others.count()) > voters.len() {
             WAITING_PERIOD
         } else {
             ABSENT_VOTER_PATIENCE
-        };
-        self.host
-            .supports(Feature::AssembledSnapshots)
-            .then_some(delay)
+        }
     }
 
     fn log_end(&self) -> Position {

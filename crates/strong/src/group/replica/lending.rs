@@ -110,10 +110,11 @@ impl Replica {
             }
             None => None,
         };
-        let chunks = self.chunk_options();
+        let chunk_len = self.host.settings.chunk_len();
         self.start_job(turn.out, move || {
-            let piece = snapshot
-                .and_then(|snapshot| SnapshotPiece::read(&store, &snapshot, slot, &start, chunks));
+            let piece = snapshot.and_then(|snapshot| {
+                SnapshotPiece::read(&store, &snapshot, slot, &start, chunk_len)
+            });
             let body = Box::new(Body::Lent {
                 index,
                 start,

@@ -8,7 +8,6 @@
 
 use std::time::Duration;
 
-use ringwood_control::topology::Feature;
 use ringwood_protocol::raft::{self, Index, Input, Role};
 use ringwood_types::NodeId;
 
@@ -20,7 +19,7 @@ use super::bulk_link::Link;
 use super::leadership::Pause;
 use super::{Replica, Turn};
 use crate::log::{self, Command, Member};
-use crate::snapshot::{ChunkOptions, ChunkRead, Outgoing, Step};
+use crate::snapshot::{ChunkRead, Outgoing, Step};
 
 /// How long a leader sends no entries to a follower that has dropped some.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -282,7 +281,7 @@ impl Replica {
             return;
         }
         let must_assemble = self.must_assemble();
-        let chunks = self.chunk_options();
+        let chunk_len = self.host.settings.chunk_len();
         let record = self.storage.log.record();
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -308,7 +307,7 @@ impl Replica {
             mix(self.token, self.snapshots_started),
             self.storage.stored(),
             self.storage.snapshot_floor(),
-            chunks,
+            chunk_len,
             permit,
         );
         leadership.snapshots.insert(to, snapshot);
@@ -317,14 +316,6 @@ impl Replica {
         }
         self.clock.wake(turn.time());
         self.continue_snapshot(to, turn);
-    }
-
-    pub(super) fn chunk_options(&self) -> ChunkOptions {
-        ChunkOptions {
-            len_max: self.host.settings.chunk_len(),
-            is_pipelined: self.host.supports(Feature::BatchedLog),
-            is_compressed: self.host.supports(Feature::BulkTransfers),
-        }
     }
 
     pub(super) fn on_chunk_read(&mut self, to: Member, read: ChunkRead, turn: &mut Turn<'_>) {

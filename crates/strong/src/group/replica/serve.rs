@@ -22,7 +22,7 @@ use crate::commit;
 use crate::injected_bugs::{Plant, invariant, is_planted};
 use crate::log;
 use crate::model::{Error, PinnedRead, ReadMode, Revision};
-use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, ShardResponse};
+use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest};
 
 /// The number of requests that may wait in each of a replica's queues.
 const WAITING_MAX: usize = 16_384;
@@ -63,6 +63,7 @@ impl Replica {
 
     pub(in super::super) fn cancel(&mut self, id: RequestId) {
         self.watchers.cancel(id);
+        self.present_requests.cancel(id);
         self.storage.shard.cancel(id);
         if let Some(leadership) = &mut self.leadership {
             leadership.delayed.retain(|request| request.id != id);
@@ -110,6 +111,7 @@ impl Replica {
             self.redirect_waiting(turn.out);
         }
         self.redirect_reads(turn.time(), turn.out);
+        self.answer_present_requests(turn);
         self.watchers.answer(turn.time(), &mut turn.out.responses);
         if self.leader().is_none() {
             self.watchers.redirect(false, &mut turn.out.responses);
@@ -126,6 +128,7 @@ impl Replica {
     /// Sends the watches and the reads that wait for entries to other replicas.
     fn redirect_waiting(&mut self, out: &mut Output) {
         self.redirect_reads(Time::from_micros(u64::MAX), out);
+        self.present_requests.redirect(out);
         self.watchers.redirect(true, &mut out.responses);
     }
 
@@ -227,7 +230,7 @@ impl Replica {
             ShardRequest::Events { .. } if self.is_lagging(turn.time()) => {
                 turn.out.responses.push((id, Err(Error::NotLeader)));
             }
-            ShardRequest::Events { after: None, .. } => self.start_watch(id, turn),
+            ShardRequest::Events { after: None, .. } => self.request_present(request, turn),
             ShardRequest::Events { .. } if self.watchers.len() >= POLLS_MAX => {
                 turn.out.responses.push((id, Err(Error::Overloaded)));
             }
@@ -260,21 +263,6 @@ impl Replica {
         }
     }
 
-    /// Responds with the revision at which a new watch starts.
-    fn start_watch(&mut self, id: RequestId, turn: &mut Turn<'_>) {
-        self.watched_at = Some(turn.time());
-        // A sole member without history stores only the state and omits the entries, which raises the floor
-        // of its log. If the batch in flight does so, the watch must start after those entries.
-        let floor = log::revision(self.record().floor.index);
-        let (through, barrier) = match self.storage.shard.applied() {
-            applied if applied < floor => (floor, Barrier::Observed(floor)),
-            applied => (applied, Barrier::None),
-        };
-        let events = Vec::new();
-        let response = Ok(ShardResponse::Events { events, through });
-        self.hold(Held::Response(id, response), barrier, turn.out);
-    }
-
     fn watch(&mut self, id: RequestId, events: Collector, until: Time, turn: &mut Turn<'_>) {
         self.watched_at = Some(turn.time());
         let applied = self.storage.shard.applied();
@@ -303,11 +291,10 @@ impl Replica {
             is_disk_full,
             is_quota_reached: turn.is_quota_reached,
             is_staged: turn.config.is_staged,
+            term: turn.config.term,
             keep_versions_ms: turn.config.keep_versions_ms,
             epoch: turn.epoch,
-            has_lease_tables: self.host.supports(Feature::LeaseCheckpoints),
-            has_sparse_deadlines: self.host.supports(Feature::SparseDeadlines),
-            has_etcd_revisions: self.host.supports(Feature::EtcdRevisions),
+            has_checksums: self.host.supports(Feature::CollectionPatches),
             entry_len_max: self.host.settings.entry_len_max,
             step_work: self.host.settings.step_work,
             interpreter: self.host.settings.interpreter,

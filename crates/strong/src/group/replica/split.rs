@@ -5,7 +5,6 @@
 //! *imports*: the chunks of rows that the splitting shard (the *parent*) sends.
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_wire::Encoded;
 
 use super::{Replica, Turn};
@@ -49,13 +48,9 @@ impl Replica {
                 .message_len_max
                 .min(settings.entry_len_max)
                 .div_ceil(2),
-            load_len_min: self
-                .host
-                .supports(Feature::BulkTransfers)
-                .then_some(settings.load_len_min),
+            load_len_min: settings.load_len_min,
             retention: settings.retire_after.max(turn.config.history),
-            release_after: (self.host.supports(Feature::ReleasedShards))
-                .then_some(settings.retire_after),
+            release_after: settings.retire_after,
         };
         let report = self.call_shard(turn, None, |shard, context, out| {
             shard.review_split(context, settings, out)

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringwood_control::topology::Feature;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
@@ -358,9 +357,6 @@ impl Storage {
     ) -> Result<Durability, Error> {
         let host = Arc::clone(&self.host);
         let (store, len_max) = (&host.store, host.settings.batch_len_max);
-        // Earlier releases can neither read shared rows nor replay entries.
-        let is_upgraded = host.supports(Feature::BatchedLog);
-        let logs_state = logs_state || !is_upgraded;
         let durability = self.choose_durability(now, logging);
         let unwritten_len = self.shard.unwritten_len();
         // The rows of an entry can be larger than the entry.
@@ -384,7 +380,7 @@ impl Storage {
             self.log.omit_entries(store, batch);
             self.history.clear();
         } else {
-            let row_len_max = usize::from(is_upgraded) * ROW_LEN_MAX.min(len_max / 4);
+            let row_len_max = ROW_LEN_MAX.min(len_max / 4);
             // With the state in the batch, the entries must follow whatever their size.
             let len_max = if is_joint {
                 usize::MAX

@@ -70,7 +70,7 @@ fn mark_outlives_state_is_detected() {
 
 #[test]
 fn slot_activated_before_tables_is_detected() {
-    let test = members::snapshot_1_rows_are_compressed_and_ingested_once_every_member_supports_it;
+    let test = members::snapshot_1_rows_are_compressed_and_ingested;
     assert_fails(Plant::SlotActivatedBeforeTables, test);
 }
 

@@ -238,9 +238,8 @@ fn copy_check_waits_for_an_isolated_member_that_the_caller_does_not_know() {
 }
 
 /// Starts a snapshot to a distant node, and returns the cluster.
-fn sending_snapshot(protocol: u16) -> Cluster {
+fn sending_snapshot() -> Cluster {
     let mut cluster = filled(3, 4, 3);
-    cluster.process(0).host.set_protocol(protocol);
     cluster.wan_delay = SECOND / 10;
     cluster.retarget(&[0, 1, 3]);
     cluster
@@ -259,7 +258,7 @@ fn chunks_in_flight(cluster: &Cluster) -> Vec<usize> {
 
 #[test]
 pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
-    let mut cluster = sending_snapshot(10);
+    let mut cluster = sending_snapshot();
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
     let first = chunks_in_flight(&cluster)[0];
     cluster.network.packets.remove(first);
@@ -267,16 +266,8 @@ pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
 }
 
 #[test]
-fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
-    sending_snapshot(9).run_until(|cluster| {
-        assert!(chunks_in_flight(cluster).len() <= 1);
-        cluster.status(3).state == CopyState::Running
-    });
-}
-
-#[test]
 fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
-    let mut cluster = sending_snapshot(10);
+    let mut cluster = sending_snapshot();
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
     cluster.network.packets.clear();
     cluster.run_for(7 * SECOND / 2);
@@ -285,7 +276,7 @@ fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
 
 /// Runs a transfer until its receiver has started the `nth` job of its load, and holds that job back.
 fn loading_snapshot(nth: usize) -> Option<(Cluster, Vec<Job>)> {
-    let mut cluster = sending_snapshot(15);
+    let mut cluster = sending_snapshot();
     for _ in 0..=nth {
         cluster.step();
         cluster.run_until(|cluster| {
@@ -306,22 +297,16 @@ fn finish_jobs(cluster: &mut Cluster, jobs: Vec<Job>) {
 }
 
 #[test]
-pub(super) fn snapshot_1_rows_are_compressed_and_ingested_once_every_member_supports_it() {
-    for (protocol, is_bulk) in [(14, false), (15, true)] {
-        let mut cluster = sending_snapshot(protocol);
-        cluster.process(3).host.set_protocol(protocol);
-        cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 2);
-        let first = &cluster.network.packets[chunks_in_flight(&cluster)[0]];
-        assert_eq!(first.message.len() < 500, is_bulk);
-        cluster.converge();
-        assert_eq!(
-            cluster.process(3).store.db.statistics().ingested_bytes > 0,
-            is_bulk
-        );
-        cluster.crash(3);
-        cluster.start(3);
-        cluster.converge();
-    }
+pub(super) fn snapshot_1_rows_are_compressed_and_ingested() {
+    let mut cluster = sending_snapshot();
+    cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 2);
+    let first = &cluster.network.packets[chunks_in_flight(&cluster)[0]];
+    assert!(first.message.len() < 500);
+    cluster.converge();
+    assert!(cluster.process(3).store.db.statistics().ingested_bytes > 0);
+    cluster.crash(3);
+    cluster.start(3);
+    cluster.converge();
 }
 
 #[test]

@@ -32,32 +32,22 @@ fn read(cluster: &mut Cluster, key: &str) -> Option<Bytes> {
 }
 
 #[test]
-fn a_value_passes_through_the_write_ahead_log_once_after_the_upgrade() {
+fn a_value_passes_through_the_write_ahead_log_once() {
     const VALUE: &[u8] = b"a value that is easy to find";
-    let cases = [
-        (3, 10, 300, 1),
-        (3, 10, 0, 1),
-        (1, 10, 300, 1),
-        (1, 10, 0, 1),
-        (3, 9, 300, 2),
-        (1, 9, 300, 2),
-    ];
-    for (nodes, protocol, history, expected) in cases {
+    for (nodes, history) in [(3, 300), (3, 0), (1, 300), (1, 0)] {
         let mut cluster = Cluster::new(1, nodes, nodes);
         cluster.history = history * SECOND;
-        (0..nodes).for_each(|node| cluster.process(node).host.set_protocol(protocol));
         let revision = revision_of(cluster.call_leader(put("a", VALUE)));
         cluster.run_for(SECOND);
         for node in 0..nodes {
             let (disk, record) = (&cluster.nodes[node].disk, record_of(&cluster, node));
             assert!(record.applied.position.index >= log::index(revision));
-            assert!(protocol == 10 || record.unflushed.is_none());
             let files = disk
                 .paths()
                 .into_iter()
                 .filter_map(|path| disk.read_file(path));
             let count = |file: Vec<u8>| file.windows(VALUE.len()).filter(|at| *at == VALUE).count();
-            assert_eq!(files.map(count).sum::<usize>(), expected);
+            assert_eq!(files.map(count).sum::<usize>(), 1);
         }
     }
 }

@@ -8,7 +8,7 @@ use ringwood_protocol::raft::{Index, Payload, Persist, Term};
 use super::*;
 use crate::format::Slot;
 use crate::log::{self, CopyRecord, Entry, LogWriter, Position, Store};
-use crate::snapshot::{ChunkOptions, Incoming, Outgoing, Permits, Step};
+use crate::snapshot::{Incoming, Outgoing, Permits, Step};
 
 /// Returns the number of the rows of `slot` that end within `first..=last`.
 pub(super) fn count_rows(store: &Store, slot: Slot, first: Index, last: Index) -> usize {
@@ -38,12 +38,16 @@ fn copy_of(cluster: &Cluster, record: &CopyRecord) -> Slot {
             .acquire(&group, record.member.host())
             .unwrap()
     };
-    let chunks = ChunkOptions {
-        len_max: 200,
-        is_pipelined: true,
-        is_compressed: true,
-    };
-    let mut outgoing = Outgoing::start(store, record.slot, 1, Index::ZERO, None, chunks, permit());
+    let chunk_len = 200;
+    let mut outgoing = Outgoing::start(
+        store,
+        record.slot,
+        1,
+        Index::ZERO,
+        None,
+        chunk_len,
+        permit(),
+    );
     let (slot, mut incoming) = (store.allocate(), None::<Incoming>);
     while let Some(step) = outgoing.poll(now) {
         match (step, &mut incoming) {
@@ -144,10 +148,9 @@ pub(super) fn log_1_rows_survive_truncations_trims_restarts_and_snapshots() {
 }
 
 #[test]
-fn entries_of_a_turn_share_a_row_once_every_member_supports_it() {
-    for (nodes, protocol, expected) in [(3, 9, 10), (3, 10, 1), (1, 9, 10), (1, 10, 1)] {
+fn entries_of_a_turn_share_a_row() {
+    for nodes in [3, 1] {
         let mut cluster = Cluster::new(1, nodes, nodes);
-        (0..nodes).for_each(|node| cluster.process(node).host.set_protocol(protocol));
         cluster.converge();
         cluster.run_for(2 * SECOND);
         let writes = [(); 10].map(|()| cluster.send(0, put("a", "1")));
@@ -155,7 +158,7 @@ fn entries_of_a_turn_share_a_row_once_every_member_supports_it() {
         cluster.converge();
         for store in (0..nodes).map(|node| &cluster.process(node).store) {
             let slot = store.copies().unwrap()[0].slot;
-            assert_eq!(count_rows(store, slot, first, last), expected);
+            assert_eq!(count_rows(store, slot, first, last), 1);
         }
     }
 }

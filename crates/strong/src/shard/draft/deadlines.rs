@@ -43,10 +43,10 @@ impl Indexed {
     }
 
     /// Returns the lead with which `new` can keep the index row.
-    fn lead_for(self, new: &Record, keep_after: Option<UnixMillis>) -> Option<u32> {
+    fn lead_for(self, new: &Record, keep_after: UnixMillis) -> Option<u32> {
         let time = new.expires_at?;
         let lead = time.checked_sub(self.first_due)?.try_into().ok()?;
-        let is_unswept = keep_after.is_some_and(|now| self.first_due > now);
+        let is_unswept = self.first_due > keep_after;
         // The entry that ends a lease has room for only one deadline of each key.
         ((time == self.expires_at || is_unswept) && (lead == 0 || new.lease.is_none()))
             .then_some(lead)
@@ -54,14 +54,14 @@ impl Indexed {
 }
 
 /// INVARIANT deadlines-1: updates the index for a write or a delete of `key`, and sets the lead of `new`.
-/// `keep_after` is the latest time that a sweep may have reached, or `None` if some member cannot read a lead.
+/// `keep_after` is the latest time that a sweep may have reached.
 #[inline]
 pub(in crate::shard) fn move_deadline(
     effects: &mut Effects,
     key: &Bytes,
     old: Option<Indexed>,
     new: Option<&mut Record>,
-    keep_after: Option<UnixMillis>,
+    keep_after: UnixMillis,
 ) {
     let new_time = new.as_ref().and_then(|new| new.expires_at);
     if let Some(new) = new {

@@ -24,7 +24,8 @@ use crate::id_map::IdMap;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
-    Usage, limits, parts_len, validate_key,
+    RowPage, RowSummary, Usage, is_scratch_key, limits, parts_len, routed_key, scratch_key,
+    validate_key,
 };
 use crate::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 use crate::shard::meter::Meter;
@@ -54,11 +55,12 @@ impl Draft<'_> {
             first_key: None,
             keys_visited: 0,
             counts_uses: true,
+            scratch: None,
             recent: IdMap::default(),
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
-        if self.has_chunked && (!program.may_join || program.logs_undo) {
+        if self.has_chunked && program.logs_undo {
             self.store_joined_as_plain()?;
         }
         self.tally.grows &= self.tally.usage.bytes >= 0;
@@ -76,7 +78,7 @@ impl Draft<'_> {
     }
 
     /// Stores the joined strings that are not reversible as plain values, so that their events have
-    /// the value. Such strings come from an earlier release, or from a time when the namespace kept no history.
+    /// the value. Such strings come from a time when the namespace kept no history.
     fn store_joined_as_plain(&mut self) -> Result<(), Halt> {
         let mut joined = Vec::new();
         for (key, change) in &self.writes.keys {
@@ -121,6 +123,8 @@ struct ShardStore<'r, 'a> {
     first_key: Option<Bytes>,
     keys_visited: usize,
     counts_uses: bool,
+    /// The scratch key that the program may create.
+    scratch: Option<Bytes>,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
     /// They are found by the hash of their row key.
     recent: IdMap<u64, (Bytes, Option<Bytes>)>,
@@ -152,16 +156,8 @@ impl Store for ShardStore<'_, '_> {
         (self.program.string_len_max as usize).min(limits::STRING_LEN_MAX)
     }
 
-    fn has_long_elements(&self) -> bool {
-        self.program.has_long_elements
-    }
-
     fn may_join(&self) -> bool {
-        self.program.may_join
-    }
-
-    fn annotates_heads(&self) -> bool {
-        self.program.annotates_heads
+        self.program.string_len_max > 0
     }
 
     fn may_chunk(&mut self, key: &Bytes) -> Result<bool, Halt> {
@@ -187,7 +183,9 @@ impl Store for ShardStore<'_, '_> {
     }
 
     fn put(&mut self, key: &Bytes, head: Head) -> Result<(), Halt> {
-        validate_key(key)?;
+        if self.scratch.as_ref() != Some(key) {
+            validate_key(key)?;
+        }
         self.check_value(head.kind, &head.value)?;
         let default = (self.program.default_ttl_ms).map(|ttl| self.ttl_start().saturating_add(ttl));
         let record = Record {
@@ -281,8 +279,10 @@ impl Store for ShardStore<'_, '_> {
         }
         let row_key = collection.id.row_key(row);
         let row_len = |value: Option<&Bytes>| value.map_or(0, |value| row_key.len() + value.len());
-        let old_len = row_len(self.read_element(collection, &row_key)?.as_ref());
+        let old = self.read_element(collection, &row_key)?;
+        let old_len = row_len(old.as_ref());
         let new_len = row_len(value.as_ref());
+        collection.checksum = (self.draft).checksum_without(collection, &row_key, old.as_ref());
         collection.elements_len =
             (collection.elements_len + new_len as u64).saturating_sub(old_len as u64);
         let record = Record {
@@ -303,6 +303,60 @@ impl Store for ShardStore<'_, '_> {
         self.check_len()
     }
 
+    fn row_summary(&mut self, key: &Bytes) -> Result<Option<RowSummary>, Halt> {
+        self.leave_to_leader()?;
+        let record = self.record(key)?;
+        Ok(record.and_then(|record| self.draft.row_summary(&record)))
+    }
+
+    fn stored_rows(
+        &mut self,
+        key: &Bytes,
+        after: Option<&[u8]>,
+        len_max: usize,
+    ) -> Result<RowPage, Halt> {
+        let mut rows = RowPage::builder(len_max);
+        let collection = self.inspect(key, |record| record.collection)?.flatten();
+        if let Some(collection) = collection.filter(|one| one.elements_len > 0) {
+            let view = self.draft.view;
+            let range = RowPage::range(collection.id, after);
+            view.visit(Table::Elements, &range, false, |row_key, found| {
+                view.spend(found.encoded().map_or(0, <[u8]>::len))?;
+                Ok(match rows.push(row_key, found.encoded()) {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                })
+            })?;
+        }
+        for (_, value) in &rows.page.rows {
+            self.count_read(Some(value))?;
+        }
+        Ok(rows.page)
+    }
+
+    fn adopt_checksum(&mut self, key: &Bytes, checksum: u64) -> Result<(), Halt> {
+        let current = self.record(key)?.ok_or(Error::WrongKind)?;
+        let mut collection = current.collection.ok_or(Error::WrongKind)?;
+        let others = checksum.wrapping_sub(self.draft.writes.written_sum(collection.id));
+        collection.checksum = (collection.elements_len > 0).then_some(others);
+        let record = Record {
+            collection: Some(collection),
+            ..current.clone()
+        };
+        self.check_writable()?;
+        self.draft.put_unchecked(key, Some(&current), record)
+    }
+
+    fn scratch_key(&mut self, key: &Bytes) -> Result<Bytes, Halt> {
+        validate_key(key)?;
+        let scratch = scratch_key(key);
+        if scratch.len() > limits::KEY_LEN_MAX {
+            return Err(Limit::KeyLen.into());
+        }
+        self.scratch = Some(scratch.clone());
+        Ok(scratch)
+    }
+
     fn keys(&mut self, range: &KeyRange, visit: &mut KeyVisitor<'_>) -> Result<(), Halt> {
         self.leave_to_leader()?;
         let (visited, read_len) = (&mut self.keys_visited, &mut self.read_len);
@@ -311,8 +365,9 @@ impl Store for ShardStore<'_, '_> {
             *read_len += ROW_OVERHEAD + key.len();
             match found {
                 _ if *visited > limits::KEYS_VISITED_MAX => Err(Limit::KeysVisited.into()),
-                Some(found) => Ok(visit(key, found.kind)),
-                None => Ok(ControlFlow::Continue(())),
+                // INVARIANT scratch-2
+                Some(found) if !is_scratch_key(key) => Ok(visit(key, found.kind)),
+                _ => Ok(ControlFlow::Continue(())),
             }
         })
     }
@@ -439,7 +494,7 @@ impl ShardStore<'_, '_> {
             let routing = environment.sharding.routing();
             let first = self.first_key.get_or_insert_with(|| key.clone());
             self.draft.changes.spans_groups =
-                first != key && routing.group(first) != routing.group(key);
+                first != key && routing.group(routed_key(first)) != routing.group(routed_key(key));
         }
         self.draft.inspect_and_keep(key, look)
     }
@@ -512,6 +567,7 @@ impl ShardStore<'_, '_> {
             kind,
             id,
             elements_len: 0,
+            checksum: None,
         }
     }
 
@@ -558,7 +614,7 @@ impl ShardStore<'_, '_> {
 
     fn check_writable(&self) -> Result<(), Halt> {
         match self.program.is_read_only {
-            true => Err(Error::invalid("a read-only program tried to write").into()),
+            true => Err(Error::forbidden_write().into()),
             false => Ok(()),
         }
     }

@@ -96,8 +96,14 @@ impl KeyChange {
         let rows = 1 + states.map(index_rows).sum::<usize>();
         let content_type = after.and_then(|record| record.content_type.as_ref());
         let value_len = after.map_or(0, |record| record.value.len());
+        let checksum_len = after.and_then(|record| record.collection).map_or(0, |_| 8);
         let mark_len = self.moved_collection().map_or(0, |_| 28);
-        rows * (key.len() + 20) + value_len + content_type.map_or(0, String::len) + mark_len + 90
+        rows * (key.len() + 20)
+            + value_len
+            + content_type.map_or(0, String::len)
+            + mark_len
+            + 90
+            + checksum_len
     }
 
     /// Returns the collection that takes the place of another value, while the key itself stays.
@@ -149,9 +155,7 @@ impl Writes {
                 }
             }
         }
-        // The first releases with collections cannot read the mark's table. The tables of leases are
-        // newer than that table, and older than the backups that need the mark.
-        for id in moved.into_iter().filter(|_| environment.has_lease_tables) {
+        for id in moved {
             mark_moved(effects, id);
         }
         left.retain(|id| !kept.contains(id) && !is_planted(Plant::ElementsSurviveHead));
@@ -240,15 +244,12 @@ fn update_indexes(
         before.and_then(|one| one.lease),
         after.as_ref().and_then(|one| one.lease),
     );
-    let keep_after = environment
-        .has_sparse_deadlines
-        .then_some(environment.ttl_start);
     move_deadline(
         effects,
         key,
         before.and_then(|one| one.deadline),
         after,
-        keep_after,
+        environment.ttl_start,
     );
     if let Some(lease) = old.filter(|_| old != new) {
         effects.delete_row(Table::LeaseKeys, lease_member_key(lease, key));

@@ -50,7 +50,7 @@ pub(in crate::shard) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<
     let count = live_lease(draft, lease)?.keys;
     let row = draft.lease(lease)?;
     let mut is_large = row.is_some_and(|row| !draft.fits_one_entry(row));
-    if is_large && (draft.must_fit || !draft.environment.has_etcd_revisions) {
+    if is_large && draft.must_fit {
         return Err(Limit::LeaseKeys.into());
     }
     let attached = match is_large {
@@ -113,9 +113,7 @@ pub(super) fn grant(
             return live_lease(draft, id).map(|lease| OpResult::Granted { lease });
         }
     };
-    let kind = if !draft.environment.has_lease_tables {
-        LeaseKind::Legacy
-    } else if draft.environment.sharding.is_splittable() && home(draft, id)?.is_none() {
+    let kind = if draft.environment.sharding.is_splittable() && home(draft, id)?.is_none() {
         LeaseKind::OneGroup
     } else {
         LeaseKind::WholeShard

@@ -73,7 +73,6 @@ impl Server<'_> {
         if matches!(transaction.then[..], [Operation::Nested { .. }])
             && tenure.timers.past.changes.last().is_none()
             && tenure.timers.past.is_on()
-            && context.has_etcd_revisions
             && tenure.pacing.ready.is_none()
             && !tenure.pacing.holds_writes()
         {

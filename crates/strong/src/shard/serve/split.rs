@@ -27,6 +27,7 @@ use crate::shard::job::Job;
 use crate::shard::pacing::Pacing;
 use crate::shard::split::{self, Division, Handover, Report, Role, SplitSettings};
 use crate::shard::state::Through;
+use crate::shard::timers::Timers;
 
 /// The resolution of the timers of a running handover.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
@@ -177,8 +178,8 @@ impl Server<'_> {
                 .state
                 .view(Through::Proposed, ReadTier::Memory)
                 .usage;
-            let timers = mem::take(&mut self.turn.tenure.timers);
-            effects = split::discard_imports(usage, timers.recent_tables());
+            self.turn.tenure.timers = Timers::default();
+            effects = split::discard_imports(usage);
         }
         split::adopt_checkpoints(&mut effects, origin.through, self.turn.context.last_index);
         self.turn.tenure.timers.past.observe_import(&effects);
@@ -310,14 +311,13 @@ impl Server<'_> {
                     self.turn.append(Effects::default(), false);
                 }
                 let len = self.turn.state.usage().bytes.unsigned_abs();
-                let loads_keys = is_first && settings.load_len_min.is_some_and(|min| len >= min);
+                let loads_keys = is_first && len >= settings.load_len_min;
                 Box::new(Handover::new(
                     now,
                     self.turn.shard,
                     division,
                     self.turn.context.last_index,
                     settings.chunk_len,
-                    self.turn.context.has_lease_tables,
                     loads_keys,
                 ))
             }
@@ -395,12 +395,12 @@ impl Server<'_> {
         );
         let (context, state) = (&self.turn.context, &mut self.turn.tenure.split);
         let view = self.turn.state.view(Through::Proposed, ReadTier::Disk);
-        let (Some(seal), Some(delay)) = (state.rows.seal, settings.release_after) else {
+        let Some(seal) = state.rows.seal else {
             return;
         };
         let age = Duration::from_millis(context.now.wall.saturating_sub(seal.time));
         // A merged parent has no keys, and neither has a released one.
-        if age < delay || view.usage.keys == 0 {
+        if age < settings.release_after || view.usage.keys == 0 {
             return;
         }
         match state.release.take(context.entry_len_max) {
@@ -409,8 +409,7 @@ impl Server<'_> {
             }
             Some(search) if search.is_done => {
                 state.rows.seal = Some(seal.released());
-                let recent_tables = self.turn.tenure.timers.recent_tables();
-                let effects = search.into_effects(seal, view.usage, recent_tables);
+                let effects = search.into_effects(seal, view.usage);
                 self.turn.append(effects, false);
             }
             Some(search) => {

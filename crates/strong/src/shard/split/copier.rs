@@ -60,8 +60,6 @@ pub(super) struct Changed {
 #[derive(Debug)]
 pub(super) struct Copier {
     division: Division,
-    /// Whether every member can read the home of a moved lease.
-    may_move_leases: bool,
     homes: Homes,
     output: [Chunks; 2],
     /// The first row that has not been copied, or `None` after the last table.
@@ -110,10 +108,9 @@ impl Changed {
 }
 
 impl Copier {
-    pub(super) fn new(division: Division, may_move_leases: bool, loads_keys: bool) -> Self {
+    pub(super) fn new(division: Division, loads_keys: bool) -> Self {
         Self {
             division,
-            may_move_leases,
             homes: Homes::default(),
             output: [loads_keys; 2].map(Chunks::new),
             cursor: Some((Table::Keys, Bytes::new())),
@@ -175,10 +172,7 @@ impl Step {
     /// Chooses the child of each lease. This comes first, so that a lease aborts the split before the copy.
     fn place_leases(&mut self, view: &View<'_>) -> Result<(), Halt> {
         let copier = &mut self.copier;
-        if let Some(lease) = copier
-            .homes
-            .plan(view, &copier.division, copier.may_move_leases)?
-        {
+        if let Some(lease) = copier.homes.plan(view, &copier.division)? {
             tracing::warn!(%lease, "a split would separate a lease from some of its keys; aborting the split");
             self.failure = Some(AbortReason::LeaseSpansBoth);
         }

@@ -95,7 +95,6 @@ impl Handover {
         division: &Division,
         pass: Revision,
         chunk_len: usize,
-        may_move_leases: bool,
         loads_keys: bool,
     ) -> Self {
         let (lower, upper) = division.children;
@@ -109,7 +108,7 @@ impl Handover {
             queues: [queue(lower, 0), queue(upper, 1)],
             changed: Changed::default(),
             admitted_len: 0,
-            copier: Some(Copier::new(division.clone(), may_move_leases, loads_keys)),
+            copier: Some(Copier::new(division.clone(), loads_keys)),
             running: None,
             stepped_at: now,
             copied_at: None,

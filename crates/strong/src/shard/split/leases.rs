@@ -25,13 +25,12 @@ use crate::shard::view::View;
 pub(super) struct Homes(BTreeMap<LeaseId, LeaseHome>);
 
 impl Homes {
-    /// Reads the parent's homes, and adds those of the leases that follow their keys if they `may_move`.
+    /// Reads the parent's homes, and adds those of the leases that follow their keys.
     /// Returns a lease that prevents the split, if there is one.
     pub(super) fn plan(
         &mut self,
         view: &View<'_>,
         division: &Division,
-        may_move: bool,
     ) -> Result<Option<LeaseId>, Halt> {
         self.0
             .extend(view.lease_rows::<LeaseHome>(Table::LeaseHomes)?);
@@ -45,7 +44,7 @@ impl Homes {
             );
             match (keys[side], keys[1 - side]) {
                 (_, None) => {}
-                (None, Some(position)) if may_move => {
+                (None, Some(position)) => {
                     self.0.insert(lease, LeaseHome(position));
                 }
                 _ => return Ok(Some(lease)),

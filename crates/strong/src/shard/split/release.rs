@@ -19,12 +19,16 @@ use crate::shard::view::View;
 
 /// The tables that are emptied. The keys must not come first: watches would take the entry for one that
 /// [clears](Effects::clears) the shard, and would fail.
-const TABLES: [Table; 5] = [
+const TABLES: [Table; 9] = [
     Table::Deadlines,
     Table::Keys,
     Table::Leases,
     Table::LeaseKeys,
     Table::Requests,
+    Table::LeaseCheckpoints,
+    Table::LeaseHomes,
+    Table::Results,
+    Table::Past,
 ];
 
 /// A leader's progress towards the entry that releases the rows.
@@ -116,16 +120,8 @@ impl ChunkSearch {
     }
 
     /// INVARIANT split-8: returns the entry that releases the rows, which amount to `usage`.
-    pub(in crate::shard) fn into_effects(
-        self,
-        seal: Seal,
-        usage: Usage,
-        recent_tables: Vec<Table>,
-    ) -> Effects {
-        let whole = TABLES
-            .into_iter()
-            .chain(recent_tables)
-            .map(|table| (table, Bytes::new()));
+    pub(in crate::shard) fn into_effects(self, seal: Seal, usage: Usage) -> Effects {
+        let whole = TABLES.into_iter().map(|table| (table, Bytes::new()));
         let ranges = whole.chain(self.from.map(|from| (Table::Elements, from)));
         let truncations = ranges.map(|(table, from)| Effect::Truncate { table, from });
         let mut effects = Effects::default();

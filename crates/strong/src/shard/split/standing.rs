@@ -56,12 +56,12 @@ pub(crate) struct Division {
 pub(crate) struct SplitSettings {
     /// The size of an import, in bytes. A single row may exceed it.
     pub(crate) chunk_len: usize,
-    /// The size from which the keys are sent as a load, or `None` if some member does not support loads.
-    pub(crate) load_len_min: Option<u64>,
+    /// The size from which the keys are sent as a load.
+    pub(crate) load_len_min: u64,
     /// How long a retired shard stays after its seal.
     pub(crate) retention: Duration,
-    /// How long it keeps its rows, or `None` if some member does not support their release.
-    pub(crate) release_after: Option<Duration>,
+    /// How long it keeps its rows.
+    pub(crate) release_after: Duration,
 }
 
 /// A request of a shard's leader to the metadata group.

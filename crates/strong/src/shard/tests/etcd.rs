@@ -120,19 +120,15 @@ fn last_change_1_revision_stays_readable_through_grants_elections_and_pruning() 
 }
 
 #[test]
-fn last_change_1_tracking_starts_above_the_revisions_of_an_earlier_release() {
+fn last_change_1_tracking_starts_at_the_end_of_the_log() {
     let mut shard = Replicas::new();
-    shard.context.has_etcd_revisions = false;
     shard.keep(Some(4000));
     shard.grant(10);
-    let before = shard.header();
-    assert_eq!(before, shard.last());
-    shard.context.has_etcd_revisions = true;
-    assert_eq!(shard.header(), before);
-    // A leader with an older view continues.
-    shard.context.has_etcd_revisions = false;
+    let reported = shard.last();
+    let first = shard.header();
+    assert!(first >= reported);
     shard.restart();
-    assert_eq!(shard.header(), before);
+    assert_eq!(shard.header(), first);
 }
 
 #[test]

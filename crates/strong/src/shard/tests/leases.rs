@@ -75,12 +75,14 @@ fn leases_2_checkpoint_from_before_a_loss_is_ignored() {
 }
 
 #[test]
-fn no_checkpoint_is_logged_before_the_upgrade_or_on_a_full_disk() {
-    for is_upgraded in [false, true] {
+fn no_checkpoint_is_logged_for_a_legacy_lease_or_on_a_full_disk() {
+    for is_legacy in [true, false] {
         let mut shard = Replicas::new();
-        shard.context.has_lease_tables = is_upgraded;
-        shard.grant(10);
-        shard.context.is_disk_full = is_upgraded;
+        match is_legacy {
+            true => shard.grant_legacy(10),
+            false => shard.grant(10),
+        };
+        shard.context.is_disk_full = !is_legacy;
         shard.wait(9_000);
         assert_eq!(shard.stored_tables(), [Table::Leases]);
     }

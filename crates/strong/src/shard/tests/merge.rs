@@ -22,9 +22,9 @@ fn merging() -> ShardTable {
 fn review(shard: &mut Replicas, table: &ShardTable) -> Option<Report> {
     let settings = SplitSettings {
         chunk_len: 600,
-        load_len_min: None,
+        load_len_min: u64::MAX,
         retention: Duration::from_secs(1),
-        release_after: Some(Duration::ZERO),
+        release_after: Duration::ZERO,
     };
     shard.sharding = shard
         .sharding

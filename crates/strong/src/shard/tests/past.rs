@@ -22,9 +22,9 @@ impl Replicas {
         self.context.keep_versions_ms = millis;
         let settings = SplitSettings {
             chunk_len: 600,
-            load_len_min: None,
+            load_len_min: u64::MAX,
             retention: Duration::ZERO,
-            release_after: None,
+            release_after: Duration::MAX,
         };
         self.call(true, |shard, context, out| {
             _ = shard.review_split(context, settings, out)
@@ -587,7 +587,6 @@ fn joined_string_is_kept_and_a_large_value_is_marked() {
     let run = |line| {
         let mut program = Script::program(&[line]);
         program.string_len_max = 4;
-        program.may_join = true;
         Operation::Run { program }
     };
     shard

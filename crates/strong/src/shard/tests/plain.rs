@@ -51,7 +51,6 @@ fn plain_1_short_path_equals_the_general_evaluation() {
             shard.context.entry_len_max = 4096;
             shard.context.is_disk_full = event == 0;
             shard.context.is_quota_reached = event == 1;
-            shard.context.has_sparse_deadlines = event != 8;
             match event {
                 2..5 => shard.commit(),
                 5..8 => drop(shard.stored_tables()),

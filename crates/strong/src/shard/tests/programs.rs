@@ -301,15 +301,12 @@ fn watched_key_fails_its_check_after_any_change_and_only_then() {
 }
 
 #[test]
-fn moved_collection_is_marked_only_if_every_member_can_read_the_mark() {
-    for is_upgraded in [false, true] {
-        let mut shard = Replicas::new();
-        shard.context.has_lease_tables = is_upgraded;
-        shard.script(&["put a 1 v, set a 0 x, put b 1 v, set b 0 y"]);
-        shard.script(&["rename a b"]);
-        let is_mark = |effect: &Effect| matches!(effect.row(), Some((Table::Fence, _)));
-        assert_eq!(shard.last_effects().iter().any(is_mark), is_upgraded);
-    }
+fn moved_collection_is_marked() {
+    let mut shard = Replicas::new();
+    shard.script(&["put a 1 v, set a 0 x, put b 1 v, set b 0 y"]);
+    shard.script(&["rename a b"]);
+    let is_mark = |effect: &Effect| matches!(effect.row(), Some((Table::Fence, _)));
+    assert!(shard.last_effects().iter().any(is_mark));
 }
 
 #[test]

@@ -17,30 +17,24 @@ fn rows_of_last_entry(shard: &Replicas) -> usize {
 }
 
 #[test]
-fn overwrite_with_a_ttl_and_an_idempotency_key_logs_two_rows_after_the_upgrade() {
-    for (is_upgraded, ttl, rows) in [
-        (true, MINUTE, 2),
-        (true, 100_000 * MINUTE, 2),
-        (false, MINUTE, 5),
-    ] {
+fn overwrite_with_a_ttl_and_an_idempotency_key_logs_two_rows() {
+    for ttl in [MINUTE, 100_000 * MINUTE] {
         let mut shard = Replicas::new();
-        shard.context.has_sparse_deadlines = is_upgraded;
         for key in ["first", "second"] {
             shard.pass(1);
             shard
                 .transact(refresh(ttl).with_idempotency_key(bytes(key)))
                 .unwrap();
         }
-        assert_eq!(rows_of_last_entry(&shard), rows);
-        assert_eq!(shard.stored_tables().contains(&Table::Results), is_upgraded);
+        assert_eq!(rows_of_last_entry(&shard), 2);
+        assert!(shard.stored_tables().contains(&Table::Results));
     }
 }
 
 #[test]
-fn records_1_each_record_lasts_for_its_window_across_an_upgrade_and_new_leaders() {
+fn records_1_each_record_lasts_for_its_window_across_new_leaders() {
     let mut shard = Replicas::new();
     for minute in 0..45 {
-        shard.context.has_sparse_deadlines = minute >= 5;
         assert!(!shard.transact(keyed(minute)).unwrap().replayed);
         if minute % 13 == 7 {
             shard.restart();
@@ -67,7 +61,12 @@ fn records_are_indexed_once_disagreeing_clocks_have_opened_many_periods() {
             number >= 4
         );
     }
+    shard.restart();
     assert!((0..6).all(|number| shard.transact(keyed(number)).unwrap().replayed));
+    // The records of both formats expire.
+    shard.context.now.uncertainty_ms = 0;
+    shard.wait(80 * MINUTE);
+    assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
 }
 
 #[test]

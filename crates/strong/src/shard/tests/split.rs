@@ -247,9 +247,9 @@ fn split_4_new_leader_unseals_only_on_seeing_the_abort() {
 #[test]
 fn split_5_child_serves_and_expires_nothing_before_the_finish() {
     let mut family = Family::new();
-    // Such a lease covers any key.
-    family.shards[PARENT].context.has_lease_tables = false;
-    let (key, lease) = (family.key(LOWER, 0), family.shards[PARENT].grant(1));
+    let key = family.key(LOWER, 0);
+    let position = family.shards[PARENT].sharding.position(key.as_bytes());
+    let lease = family.shards[PARENT].grant_at(position, 1);
     family.shards[PARENT]
         .run(put_with(&key, Expiry::Never, Some(lease)))
         .unwrap();
@@ -329,19 +329,11 @@ fn participant_aborts_for_a_removed_home_but_not_for_an_unknown_one() {
 
 #[test]
 fn aborted_split_names_its_reason_and_loses_nothing() {
-    for reason in [
-        AbortReason::DiskFull,
-        AbortReason::Stalled,
-        AbortReason::LeaseSpansBoth,
-    ] {
+    for reason in [AbortReason::DiskFull, AbortReason::Stalled] {
         let mut family = Family::new();
         let key = family.key(UPPER, 0);
-        // A lease cannot follow its key until every member is upgraded.
-        family.shards[PARENT].context.has_lease_tables = false;
-        let lease =
-            (reason == AbortReason::LeaseSpansBoth).then(|| family.shards[PARENT].grant(60));
         family.shards[PARENT]
-            .run(put_with(&key, Expiry::Never, lease))
+            .run(put_with(&key, Expiry::Never, None))
             .unwrap();
         family.run_until(|family| family.is_sealed() || family.outcome.is_some());
         family.shards[UPPER].context.is_disk_full = reason == AbortReason::DiskFull;

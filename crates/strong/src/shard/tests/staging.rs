@@ -119,7 +119,7 @@ fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
     let mut shard = Replicas::new();
     // The header describes four bytes, of which the only chunk stores two.
     let mut program = Script::program(&["put s 254 \x01\x04\x01,set s \0\0\0\0\0\0\0\0 ab"]);
-    (program.string_len_max, program.may_join) = (4, true);
+    program.string_len_max = 4;
     shard.run(Operation::Run { program }).unwrap();
     for _ in 0..2 {
         let record = shard.get("s").unwrap();

@@ -256,11 +256,6 @@ impl LeaseTimers {
         timer.is_some_and(|timer| timer.checkpoint.is_some())
     }
 
-    /// Returns whether the shard stores any checkpoint or home.
-    pub(in crate::shard) fn uses_lease_tables(&self) -> bool {
-        !self.homes.is_empty() || self.timers.values().any(|timer| timer.checkpoint.is_some())
-    }
-
     /// Starts the timer of `lease`, unless it has one.
     fn start(&mut self, now: Time, lease: LeaseId, row: LeaseRow) {
         let is_new = !self.timers.contains_key(&lease);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_api::json::{FaultKind, FaultRow};
-use ringwood_control::topology::{Feature, Node};
+use ringwood_control::topology::Node;
 use ringwood_node::{GroupSurvey, NodeReport};
 use ringwood_protocol::swim::State;
 use ringwood_service::admin::ClusterSnapshot;
@@ -83,12 +83,7 @@ impl Causes<'_> {
             if self.is_damaged(id) {
                 let name = self.snapshot.name(id);
                 clauses.push(format!("{name} has a damaged file"));
-                action = if self.snapshot.topology.supports(Feature::Refills) {
-                    "Keep all nodes running, and follow docs/operations/damage.md."
-                } else {
-                    "Upgrade all nodes, and run `ringwood cluster upgrade finish`. Until then, damage \
-                     and a rebuild wait for each other."
-                };
+                action = "Keep all nodes running, and follow docs/operations/damage.md.";
             }
         }
         listing(clauses, action)

@@ -15,7 +15,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, NodeRole, NodeState};
+use ringwood_control::topology::{NodeRole, NodeState};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::receipts::IntentName;
 use ringwood_protocol::intents::write::{self as machine, Input, IntentWrite};
@@ -159,8 +159,6 @@ impl Context {
             Err(OwnerlessFailure::InDoubt)
         } else if !are_allowed(&self.node.placement().replicas_in(&view, self.partition)) {
             Err(OwnerlessFailure::SoleReplica)
-        } else if !view.supports(Feature::OwnerlessWrites) {
-            Err(OwnerlessFailure::NotEnabled)
         } else {
             Ok(view)
         })
@@ -269,7 +267,8 @@ impl Context {
         };
         Some(OwnerlessWrite {
             machine: IntentWrite::new(request, now),
-            intent: self.hold_request(&mut writes, replicas.epoch(), last, copies),
+            intent: (self.hold_request(&mut writes, replicas.epoch(), last, copies))
+                .in_term(self.namespace.policy().term),
             writes,
             last,
             needed,
@@ -306,6 +305,7 @@ impl Context {
                     namespace,
                     key,
                     request,
+                    term: 0,
                 });
             }
         };
@@ -315,6 +315,7 @@ impl Context {
             partition: self.partition,
             writes,
             request: WriteGroup::Hold { last, copies },
+            term: 0,
         })
     }
 

@@ -10,14 +10,12 @@
 //!   will accept none. The lowest promise of all data nodes is the *floor*. Replicas purge no
 //!   tombstone above the floor.
 
-use std::sync::Arc;
-
-use ringwood_control::topology::{Feature, NodeRole, NodeState};
+use ringwood_control::topology::{NodeRole, NodeState};
 use ringwood_lsm::{Error, ReadTier};
 use ringwood_protocol::intents::are_allowed;
 use ringwood_protocol::intents::floor::{FENCE_LAG_MS, Promise, PromiseRequest};
 use ringwood_protocol::view::View;
-use ringwood_types::{Hlc, PartitionId, Version};
+use ringwood_types::{Hlc, NamespaceId, PartitionId, Version};
 use ringwood_wire::Encoded;
 
 use super::{Executed, Executor, encode_group_store, refused, to_write};
@@ -40,7 +38,7 @@ impl Executor<'_> {
             (Hlc::from_bits(first), last),
             PeerRequest::Group(request.clone()),
         );
-        self.hold(&intent, request.partition, times, Feature::OwnerlessWrites)
+        self.hold(intent, (request.namespace, request.partition), times)
     }
 
     /// Stores `request`, whose write is `draft`, as an intent.
@@ -54,16 +52,15 @@ impl Executor<'_> {
         check_value_len(&self.shared.limits, request.namespace, content_type, len)?;
         let time = draft.intent.ok_or(Rejection::Malformed)?.time;
         let intent = PeerRequest::Key(request.clone());
-        self.hold(&intent, partition, (time, time), Feature::OwnerlessSiblings)
+        self.hold(intent, (request.namespace, partition), (time, time))
     }
 
-    /// Stores an intent with timestamps from `first` to `last`, if the cluster supports `feature`.
+    /// Stores an intent with timestamps from `first` to `last`.
     fn hold(
         &self,
-        intent: &PeerRequest,
-        partition: PartitionId,
+        intent: PeerRequest,
+        (namespace, partition): (NamespaceId, PartitionId),
         (first, last): (Hlc, Hlc),
-        feature: Feature,
     ) -> Result<Executed, Rejection> {
         let shared = self.shared;
         // A restored disk has an outdated fence, so the timestamp is also checked against the clock.
@@ -82,11 +79,15 @@ impl Executor<'_> {
         let is_holder = |view: &View| {
             let me = view.node(shared.identity.node);
             me.is_some_and(|me| me.state == NodeState::Joined && me.role == NodeRole::Data)
-                && view.supports(feature)
                 && are_allowed(&shared.placement().replicas_in(view, partition))
         };
-        let may_hold = || shared.intent_view().as_deref().is_some_and(is_holder);
-        let encoded = intent.to_vec();
+        // INVARIANT fence-1: checked under the store's lock, which a confirmation of the term also takes.
+        let term = intent.term();
+        let has_ended =
+            || (shared.catalog.find_id(namespace)).is_ok_and(|one| term < one.policy().term);
+        let may_hold = || shared.intent_view().as_deref().is_some_and(is_holder) && !has_ended();
+        // An acknowledged intent is delivered in any term.
+        let encoded = intent.in_term(0).to_vec();
         let id = (partition, first, shared.random.next_u64());
         let Some(ticket) = shared.hints.intents.append(id, &encoded, may_hold)? else {
             return Ok(refused());
@@ -133,9 +134,7 @@ impl Executor<'_> {
     /// Records the collector's fence and floor, and returns this node's promise.
     pub(super) fn promise(&self, request: &PromiseRequest) -> Result<Executed, Rejection> {
         let (shared, intents) = (self.shared, &self.shared.hints.intents);
-        // The data directory has the format for intents only once the view has the feature.
-        let is_supported = |view: &Arc<View>| view.supports(Feature::OwnerlessWrites);
-        let Some(view) = shared.intent_view().filter(is_supported) else {
+        let Some(view) = shared.intent_view() else {
             return Ok(refused());
         };
         let PromiseRequest { fence, floor, .. } = *request;

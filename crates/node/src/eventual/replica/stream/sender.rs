@@ -196,7 +196,7 @@ impl<W> RequestStream<W> {
     }
 
     /// Ends a batch with the replica's responses or the failure of the transport, and returns the
-    /// result for each sender. [`Failure::Refused`] means that the replica does not support batches.
+    /// result for each sender. [`Failure::Refused`] means that the replica has not executed the batch.
     pub fn finish(
         &mut self,
         batch: SentBatch<W>,

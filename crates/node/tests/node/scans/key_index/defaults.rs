@@ -97,13 +97,11 @@ fn new_replica_builds_its_index_while_its_partitions_arrive() {
     assert_eq!(listed(&cluster.nodes[1]), keys);
 }
 
-/// Release 0.18.0 leaves a namespace without an index until it gets many scans.
 #[test]
-fn build_after_a_held_upgrade_resumes_and_stores_the_state_of_release_0_18_0() {
+fn interrupted_build_resumes_from_its_stored_state() {
     let mut world = World::new();
     let keys = fill(&world, 100);
     world.node().engine().flush().unwrap();
-    world.node().hold_upgrade_locally().unwrap();
     for _ in 0..2 {
         let mut indexer = indexer(&world);
         (indexer.step_keys, indexer.run_steps) = (30, 1);

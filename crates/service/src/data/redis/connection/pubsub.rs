@@ -6,7 +6,6 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_control::topology::Feature;
 use ringwood_node::PolicyChange;
 use ringwood_redis::command::{Command, Group, Id};
 use ringwood_redis::discovery::sentinel;
@@ -170,11 +169,8 @@ impl Connection<'_> {
         commands: &[Command],
     ) -> Result<()> {
         let node = &self.redis.backend.node;
-        let mut messages = 0;
-        for command in commands.iter().filter(|command| handles(command)) {
-            node.require(Feature::ExtendedRedis)?;
-            messages += u64::from(command.spec().writes());
-        }
+        let publishes = |command: &&Command| handles(command) && command.spec().writes();
+        let messages = commands.iter().filter(publishes).count() as u64;
         if messages == 0 {
             return Ok(());
         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_redis::command::{Command, Id, Scope};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::script;
@@ -200,11 +199,9 @@ impl<'a> Connection<'a> {
     /// Releases the invalidations that have waited for the replies to `commands`.
     #[cold]
     pub(super) fn finish_tracked(&self, caller: &Caller, commands: &[Command]) {
-        let node = &self.redis.backend.node;
-        let is_exact = node.supports(Feature::ProgramRevisions);
-        let revision = caller.program_revision().filter(|_| is_exact);
+        let revision = caller.program_revision();
         // Without a revision, a script may have written its declared keys and returned no trail.
-        let has_trails = revision.is_some() && node.supports(Feature::TrackedScripts);
+        let has_trails = revision.is_some();
         let id = self.session.client().id();
         let name = self.session.database().namespace();
         let mut table = self.redis.hub().tracking();

@@ -11,9 +11,9 @@ pub(super) const LOWER: usize = 2;
 pub(super) const UPPER: usize = 3;
 pub(super) const SETTINGS: SplitSettings = SplitSettings {
     chunk_len: 600,
-    load_len_min: None,
+    load_len_min: u64::MAX,
     retention: Duration::from_secs(1),
-    release_after: None,
+    release_after: Duration::MAX,
 };
 
 pub(super) struct Family {

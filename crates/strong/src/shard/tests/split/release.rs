@@ -5,10 +5,10 @@ use super::*;
 const DELAY_MILLIS: u64 = 5000;
 
 /// Returns a family whose parent has retired with a key and an element for each of the `kinds`.
-fn retired(kinds: &[Kind], release_after: Option<u64>) -> Family {
+fn retired(kinds: &[Kind]) -> Family {
     let mut family = Family::new();
     family.settings.retention = Duration::MAX;
-    family.settings.release_after = release_after.map(Duration::from_millis);
+    family.settings.release_after = Duration::from_millis(DELAY_MILLIS);
     for (number, &kind) in kinds.iter().enumerate() {
         let id = CollectionId {
             revision: Revision::new(number as u64),
@@ -41,7 +41,7 @@ fn elements(family: &mut Family) -> Vec<Kind> {
 
 #[test]
 fn split_8_retired_parent_releases_its_rows_once_and_keeps_its_events() {
-    let mut family = retired(&[Kind(1); 3], Some(DELAY_MILLIS));
+    let mut family = retired(&[Kind(1); 3]);
     family.run_millis(DELAY_MILLIS / 2);
     let parent = &mut family.shards[PARENT];
     assert!(parent.stored_tables().contains(&Table::Keys));
@@ -67,19 +67,12 @@ fn split_8_retired_parent_releases_its_rows_once_and_keeps_its_events() {
 fn released_parent_does_not_deny_an_earlier_attempt() {
     let mut family = Family::new();
     family.settings.retention = Duration::MAX;
-    family.settings.release_after = Some(Duration::from_millis(DELAY_MILLIS));
+    family.settings.release_after = Duration::from_millis(DELAY_MILLIS);
     let keyed = all([increment(&family.key(PARENT, 0), 1)]).with_idempotency_key(bytes("once"));
     family.shards[PARENT].transact(keyed.clone()).unwrap();
     family.finish();
     family.run_until(|family| family.shards[PARENT].follower.split_rows().is_released());
     assert_eq!(family.shards[PARENT].transact(keyed), Err(Error::NotLeader));
-}
-
-#[test]
-fn rows_stay_while_a_member_does_not_support_their_release() {
-    let mut family = retired(&[Kind(1)], None);
-    family.run_millis(DELAY_MILLIS);
-    assert_eq!(family.shards[PARENT].leader.usage().keys, 1);
 }
 
 #[test]
@@ -89,10 +82,7 @@ fn split_8_chunks_of_reversible_strings_stay_even_if_they_exceed_an_entry() {
         (1 << 20, &[string, string][..]),
         (3000, &[hash, string, string]),
     ] {
-        let mut family = retired(
-            &[hash, string, hash, hash, string, hash],
-            Some(DELAY_MILLIS),
-        );
+        let mut family = retired(&[hash, string, hash, hash, string, hash]);
         family.shards[PARENT].context.entry_len_max = entry_len_max;
         family.run_until(|family| family.shards[PARENT].follower.split_rows().is_released());
         assert_eq!(elements(&mut family), kept);

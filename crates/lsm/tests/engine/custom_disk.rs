@@ -1,24 +1,21 @@
-//! Programs written against earlier releases still compile and work.
-#![allow(deprecated)]
+//! A store works on a `Disk` that implements only the required methods.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringwood_env::{DirEntry, Disk, DiskFile, DiskLock, FaultyDisk, LatchedDisk, OpenMode};
+use ringwood_env::{DirEntry, Disk, DiskFile, DiskLock, FaultyDisk, OpenMode};
 use ringwood_lsm::{
-    Batch, CLOCK_LEAD_TOLERANCE, DataLoss, Db, Durability, Error, Found, KeyspaceId,
-    KeyspaceOptions, Kind, Loss, Options, ReadOptions, TargetProblem, USUALLY_AHEAD,
-    give_back_memory,
+    Batch, Db, Durability, Error, KeyspaceId, KeyspaceOptions, Options, TargetProblem,
 };
 
 use crate::store_kit::new_keyspace;
 
-/// A disk that implements only the methods that release 0.1.0 required.
+/// A disk that implements only the required methods.
 #[derive(Debug)]
-struct OldDisk(FaultyDisk);
+struct MinimalDisk(FaultyDisk);
 
-impl Disk for OldDisk {
+impl Disk for MinimalDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.0.open(path, mode)
     }
@@ -56,14 +53,14 @@ impl Disk for OldDisk {
 
 fn open(disk: &FaultyDisk, path: &str) -> Db {
     let mut options = Options::new(path);
-    options.disk = Arc::new(OldDisk(disk.clone()));
+    options.disk = Arc::new(MinimalDisk(disk.clone()));
     options.threads = 0;
     Db::open(options).unwrap()
 }
 
 #[test]
 fn default_resolve_normalises_existing_paths() {
-    let disk = OldDisk(FaultyDisk::new(1));
+    let disk = MinimalDisk(FaultyDisk::new(1));
     disk.0.write_file("/a/b/file", []);
     let resolve = |path| disk.resolve(Path::new(path));
     assert_eq!(resolve("/a/./b/../b").unwrap(), Path::new("/a/b"));
@@ -96,24 +93,6 @@ fn checkpoints_work_on_a_disk_without_resolve() {
 }
 
 #[test]
-fn kind_has_the_variants_of_the_first_release() {
-    for kind in [
-        Kind::Delete,
-        Kind::Put,
-        Kind::PutExpiring,
-        Kind::RangeDelete,
-    ] {
-        let code = match kind {
-            Kind::Delete => 1,
-            Kind::Put => 2,
-            Kind::PutExpiring => 3,
-            Kind::RangeDelete => 4,
-        };
-        assert_eq!(kind as u8, code);
-    }
-}
-
-#[test]
 fn default_keyspace_id_is_rejected_by_a_store() {
     let db = open(&FaultyDisk::new(1), "/db");
     new_keyspace(&db, "data");
@@ -121,25 +100,4 @@ fn default_keyspace_id_is_rejected_by_a_store() {
     batch.put(KeyspaceId::default(), b"key", b"value").unwrap();
     let written = db.write(&batch, Durability::Synced);
     assert!(matches!(written, Err(Error::OfAnotherStore { .. })));
-}
-
-#[test]
-fn former_names_still_work() {
-    let db = open(&FaultyDisk::new(1), "/db");
-    let data = new_keyspace(&db, "data");
-    let mut batch = Batch::new().essential();
-    batch.put(data.id(), b"key", b"value").unwrap();
-    let ticket = db.submit(&batch, Durability::Synced).unwrap();
-    let written = db.finish(ticket).unwrap();
-    let found = data.get_with(b"key", &ReadOptions::default()).unwrap();
-    let Found { seq, .. } = found.unwrap();
-    assert_eq!(seq, written);
-
-    assert_eq!(Loss::default(), DataLoss::default());
-    assert_eq!(USUALLY_AHEAD, CLOCK_LEAD_TOLERANCE);
-    give_back_memory();
-
-    let disk = LatchedDisk::new(Arc::new(FaultyDisk::new(1)));
-    disk.give_up("find", Path::new("/db"), &io::Error::other("removed"));
-    assert!(disk.failure().is_some());
 }
