@@ -52,6 +52,7 @@ pub use cluster_change::{
     Seconds, SettingsBody, SettingsReply, UpgradeReply,
 };
 pub use cluster_shards::{OutgrownNamespace, ShardBounds, ShardRow, ShardsReply, ShardsSummary};
+pub use collection::patch::{Patch, PatchBody, PatchPiece, PatchPosition, PatchReply, PatchRow};
 pub use collection::{
     CollectionBody, CollectionReply, CollectionType, Element, ElementEditBody, StreamRecord,
     StreamRecordType,
@@ -72,6 +73,11 @@ pub use kv::{
 };
 pub use lease::{LeaseBody, LeaseList, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::etcd_import::{EtcdImportBody, EtcdItem, EtcdLoadBody, EtcdLoadReply};
+pub use namespace::mode::{ModeBody, ModeReply, SwapBody};
+pub use namespace::standby::{
+    Feeder, FenceBody, FenceReply, Following, NamespaceRole, PositionBody, PositionReply, RoleBody,
+    RoleReply, TERM_HEADER, TermId,
+};
 pub use namespace::{
     CreateBody, DropReply, DroppedNamespace, HomeBody, HomeReply, NamespaceList, NamespaceReply,
     Policy, PolicyChange, PurgeReply, SplitBody, SplitReply, TrashReply, UndropBody, UnsplitShard,

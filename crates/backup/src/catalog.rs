@@ -535,7 +535,7 @@ fn describe(
     NamespaceEntry {
         id,
         name: namespace.name().to_owned(),
-        policy: serde_json::to_value(namespace.policy()).expect("a policy is JSON"),
+        policy: serde_json::to_value(namespace.policy().for_backup()).expect("a policy is JSON"),
         keys: 0,
         bytes: 0,
         is_estimate: false,

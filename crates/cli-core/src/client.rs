@@ -20,11 +20,12 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use clap::ValueEnum;
+use ringwood_api::well_known::DEFAULT_NAMESPACE;
 use ringwood_client::admin::{Limits, NamespaceSize};
 use ringwood_client::blocking::Wait;
+use ringwood_client::unstable_admin::json::TermId;
 use ringwood_client::unstable_admin::{Admin, Data};
 use ringwood_client::{Consistency, Method, Namespace, Routing};
-use ringwood_node::DEFAULT_NAMESPACE;
 use serde::de::DeserializeOwned;
 
 pub use batch::{PutReport, batch_capacity, len_in_batch};
@@ -93,10 +94,14 @@ pub struct Options {
     pub level: Option<Level>,
     /// Whether writes use a sloppy quorum.
     pub sloppy: Option<bool>,
+    /// Whether writes are synced even in a namespace with buffered durability.
+    pub is_synced: bool,
     /// Replaces the default wait for a response, and caps the waits that commands choose.
     pub timeout: Option<Duration>,
     /// Prints the timing of each data request.
     pub on_trace: Option<fn(&str)>,
+    /// The term that a feeder names in each request.
+    pub term: Option<TermId>,
 }
 
 /// The SDK's client and the selected namespace. Clones share connections and the current server.
@@ -154,6 +159,9 @@ impl Client {
         if let Some(print) = options.on_trace {
             builder = builder.on_trace(print);
         }
+        if let Some(term) = &options.term {
+            builder = builder.term(term);
+        }
         let sdk = builder.build()?;
         let mut data = sdk.namespace(&options.namespace);
         if let Some(level) = options.level {
@@ -161,6 +169,9 @@ impl Client {
         }
         if let Some(sloppy) = options.sloppy {
             data = data.with_sloppy(sloppy);
+        }
+        if options.is_synced {
+            data = data.with_synced_writes();
         }
         Ok(Self {
             sdk,
@@ -277,6 +288,18 @@ impl Client {
     pub fn in_namespace(&self, name: &str) -> Result<Self> {
         Self::new(Options {
             namespace: name.to_owned(),
+            ..self.options.clone()
+        })
+    }
+
+    /// Returns a client for the feeder that holds `term`. Its requests for data fail with `TERM_ENDED` once
+    /// that term has ended. Clients that are derived from it name the term too.
+    ///
+    /// # Errors
+    /// Those of [`Self::new`].
+    pub fn with_term(&self, term: &TermId) -> Result<Self> {
+        Self::new(Options {
+            term: Some(term.clone()),
             ..self.options.clone()
         })
     }

@@ -80,6 +80,8 @@ impl fmt::Debug for OnTrace {
 pub(crate) struct Config {
     /// Marked as sensitive, so that `Debug` hides it.
     pub(crate) authorization: Option<HeaderValue>,
+    /// The term that a feeder names in each request.
+    pub(crate) term: Option<HeaderValue>,
     /// Whether all addresses use TLS, even those without a scheme.
     pub(crate) uses_tls: bool,
     pub(crate) trust: Trust,
@@ -101,6 +103,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             authorization: None,
+            term: None,
             uses_tls: false,
             trust: Trust::System,
             client_cert: None,

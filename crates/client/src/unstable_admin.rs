@@ -158,7 +158,7 @@ calls! {
         = Get("/v1/namespaces").query("limit", limit.to_string()).query("cursor", cursor);
     /// Describes a namespace.
     namespace(name: &str) -> NamespaceReply = Get(&namespace_path(name));
-    /// Creates a namespace from a [`CreateBody`], or from the subset that an older server accepts.
+    /// Creates a namespace from a [`CreateBody`], or from a subset of its fields.
     create_namespace(body: &impl Serialize) -> NamespaceReply = Post("/v1/namespaces").json(body);
     /// Changes the policy of a namespace.
     alter_namespace(name: &str, body: &impl Serialize) -> NamespaceReply
@@ -166,6 +166,25 @@ calls! {
     /// Moves the home of a strong namespace.
     set_home(name: &str, body: &HomeBody) -> HomeReply
         = Post(&format!("{}/home", namespace_path(name))).json(body);
+    /// Returns the role and the term of a namespace.
+    role(name: &str) -> RoleReply = Get(&format!("{}/role", namespace_path(name)));
+    /// Changes the role of a namespace if its term is the expected one, and starts a new term.
+    set_role(name: &str, body: &RoleBody) -> RoleReply
+        = Put(&format!("{}/role", namespace_path(name))).json(body);
+    /// Waits until no write of an earlier term can still be applied.
+    fence(name: &str, body: &FenceBody) -> FenceReply
+        = Post(&format!("{}/fence", namespace_path(name))).idempotent().json(body);
+    /// Returns the progress that a feeder has stored in a namespace under the name `position`.
+    position(name: &str, position: &str) -> PositionReply = Get(&position_path(name, position));
+    /// Stores the progress of a feeder with the data of a namespace.
+    store_position(name: &str, position: &str, body: &PositionBody) -> PositionReply
+        = Put(&position_path(name, position)).json(body);
+    /// Creates or finds the copy that a change of mode fills.
+    prepare_mode(name: &str, body: &ModeBody) -> ModeReply
+        = Post(&format!("{}/mode", namespace_path(name))).idempotent().json(body);
+    /// Ends a change of mode: the copy takes the name of its stopped source.
+    swap(name: &str, body: &SwapBody) -> NamespaceReply
+        = Post(&format!("{}/swap", namespace_path(name))).json(body);
     /// Drops a namespace and all its keys.
     drop_namespace(name: &str) -> DropReply = Delete(&namespace_path(name));
     /// Drops a namespace, and deletes its keys at once.
@@ -195,6 +214,11 @@ calls! {
     revoke_token(name: &str) -> RevokeTokenReply = Delete(&token_path(name));
     /// Returns the identity and the rights of this client.
     whoami() -> WhoAmIReply = Get("/v1/whoami");
+}
+
+/// Returns the path of a stored position. A valid name needs no escapes.
+fn position_path(namespace: &str, position: &str) -> String {
+    format!("{}/positions/{position}", namespace_path(namespace))
 }
 
 /// A route that reports a node's state as plain text.

@@ -367,9 +367,57 @@ pub enum NodeError {
         home: String,
     },
 
+    /// The role or the term of a namespace does not permit the request.
+    #[error("namespace {name:?} {refusal}")]
+    Role {
+        /// The namespace.
+        name: String,
+        /// The reason. The box keeps every error small.
+        refusal: Box<RoleRefusal>,
+    },
+
     /// The storage engine failed. The outcome depends on the engine's error.
     #[error(transparent)]
     Engine(#[from] lsm::Error),
+}
+
+/// The reason of a [`NodeError::Role`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RoleRefusal {
+    /// The namespace follows a source.
+    #[error("is a standby")]
+    Standby {
+        /// The description of the source.
+        origin: String,
+        /// Whether its first copy is incomplete.
+        is_loading: bool,
+    },
+    /// The writes of the namespace are stopped.
+    #[error("has stopped its writes for a switch to a standby or to another mode; retry")]
+    Stopped,
+    /// The role changed after the node had admitted the write of an ordinary client.
+    #[error("changed its role before the write was applied; retry")]
+    Changed,
+    /// The request names a term that has ended.
+    #[error(
+        "was promoted, was replaced or has another feeder, so the term of this request has ended"
+    )]
+    TermEnded,
+    /// The request names a term that this node has not applied.
+    #[error("has not reached the term of this request on this node; retry")]
+    TermUnknown,
+}
+
+impl RoleRefusal {
+    /// Returns the error of the namespace `name`.
+    #[cold]
+    #[must_use]
+    pub fn of(self, name: &str) -> NodeError {
+        NodeError::Role {
+            name: name.to_owned(),
+            refusal: Box::new(self),
+        }
+    }
 }
 
 impl NodeError {
@@ -416,6 +464,11 @@ impl NodeError {
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
             Self::HomeUnreachable { .. } => true,
+            Self::Role { refusal, .. } => match **refusal {
+                RoleRefusal::Standby { is_loading, .. } => is_loading,
+                RoleRefusal::TermEnded => false,
+                RoleRefusal::Stopped | RoleRefusal::Changed | RoleRefusal::TermUnknown => true,
+            },
             Self::Strong(error) => {
                 use strong::Error::{Contended, DiskFull, NoLeader, Overloaded, TimedOut};
                 matches!(

@@ -6,13 +6,15 @@
 //!
 //! Each namespace has a hidden *chunk namespace* for the chunks of its large values. It is not
 //! stored anywhere: its id is the owner's id with the top bit set, and it is dropped with its owner.
+//! It also holds the positions of feeders, which the service stores under keys of their own.
 
 mod etcd_revisions;
 mod policy;
 mod quota;
+mod role;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 
 use ringwood_control::topology::{Generation, is_hidden, is_in_trash};
 use ringwood_strong::model::Sharding;
@@ -27,6 +29,8 @@ pub use policy::{
 };
 pub(crate) use quota::LiveData;
 use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
+pub use role::StoredRole;
+use role::Writer;
 
 /// The bit that is set in the id of a chunk namespace.
 const CHUNKS_BIT: u32 = 1 << 31;
@@ -66,6 +70,7 @@ pub struct Namespace {
     pub(crate) shortage: Arc<Shortage>,
     chunks: Option<Arc<Self>>,
     purpose: Purpose,
+    writer: Writer,
 }
 
 /// The requests for which a handle is meant.
@@ -86,6 +91,8 @@ pub(crate) struct AtomicState {
     /// The highest [`Namespace::drops`] of any published handle.
     drops: AtomicU32,
     is_sealed: AtomicBool,
+    /// The term of the latest published handle.
+    term: AtomicU64,
     /// Whether some handles have an outdated routing.
     is_rerouted: AtomicBool,
 }
@@ -141,6 +148,7 @@ impl Namespace {
             shortage: Arc::default(),
             chunks: None,
             purpose: Purpose::Clients,
+            writer: Writer::Client,
         }
         .with_chunks()
     }
@@ -167,6 +175,7 @@ impl Namespace {
             shortage: Arc::clone(&self.shortage),
             chunks: None,
             purpose: Purpose::Chunks,
+            writer: Writer::Client,
         });
         let chunks = chunks.map(Arc::new);
         Self { chunks, ..self }

@@ -148,6 +148,20 @@ impl Request {
         }
     }
 
+    /// Returns whether the request can change a key.
+    pub(crate) fn is_write(&self) -> bool {
+        match self {
+            Self::Get { .. } | Self::Head { .. } | Self::Scan { .. } => false,
+            Self::Batch { items, .. } => {
+                (items.iter()).any(|item| !matches!(item, BatchItem::Get { .. }))
+            }
+            Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::Expire { .. }
+            | Self::Increment { .. } => true,
+        }
+    }
+
     /// Returns the number of operations charged against the namespace's rate limit.
     pub(crate) fn cost(&self) -> u64 {
         match self {

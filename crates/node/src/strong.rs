@@ -223,6 +223,7 @@ impl Strong {
                     .map(|seconds| seconds * 1000),
                 is_quota_reached: self.quotas.iter().any(is_full),
                 is_staged: namespace.name().ends_with(&staged_name("")),
+                term: namespace.policy().term,
                 drops: namespace.drops,
             };
             (namespace.id(), options)

@@ -140,6 +140,7 @@ impl<'a> Validator<'a> {
     ) -> Result<(), NodeError> {
         let (namespace, conflicts) = (self.namespace, self.namespace.policy().conflicts);
         namespace.check_open()?;
+        namespace.check_writable()?;
         if conflicts.counts() || conflicts.has_sets() {
             return Err(NodeError::WrongNamespaceType {
                 name: namespace.name().into(),

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
+use ringwood_api::json::TermId;
 use ringwood_strong::model::Revision;
 use ringwood_types::NamespaceId;
 
@@ -35,6 +36,8 @@ pub struct Caller {
     pub certificate: Option<Arc<str>>,
     /// The protocol of the request.
     pub protocol: Protocol,
+    /// The term that the client has named as the feeder of a standby.
+    pub term: Option<Arc<TermId>>,
     /// Whether the gate has taken on the request's line in the audit log.
     is_logged: AtomicBool,
     /// The id of the namespace that the request has looked up.
@@ -78,12 +81,21 @@ impl Caller {
             principal,
             address,
             certificate: None,
+            term: None,
             protocol,
             is_logged: AtomicBool::new(false),
             namespace: AtomicU32::new(NO_NAMESPACE),
             spans_shards: AtomicBool::new(false),
             program_revision: AtomicU64::new(u64::MAX),
         }
+    }
+
+    /// Makes the sender the feeder of the term `text`. Returns `false` unless that has the form `UID.TERM`.
+    #[cold]
+    #[must_use]
+    pub fn name_term(&mut self, text: &[u8]) -> bool {
+        self.term = parse_term(text).map(Arc::new);
+        self.term.is_some()
     }
 
     /// Returns the owner of the request's resources, once the request has looked up its namespace.
@@ -125,12 +137,22 @@ impl Caller {
     }
 }
 
+/// Parses `UID.TERM`.
+pub(crate) fn parse_term(text: &[u8]) -> Option<TermId> {
+    let (uid, term) = str::from_utf8(text).ok()?.rsplit_once('.')?;
+    Some(TermId {
+        uid: uid.to_owned(),
+        term: term.parse().ok()?,
+    })
+}
+
 /// A clone continues the same request, as a stream does after its first response.
 impl Clone for Caller {
     fn clone(&self) -> Self {
         Self {
             principal: self.principal.clone(),
             certificate: self.certificate.clone(),
+            term: self.term.clone(),
             is_logged: self.is_logged().into(),
             namespace: self.namespace.load(Relaxed).into(),
             spans_shards: self.spans_shards.load(Relaxed).into(),

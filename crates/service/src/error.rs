@@ -1,6 +1,7 @@
 //! The transport-free error of all operations, and the mapping of lower-level errors to codes.
 
 mod backup;
+mod role;
 mod strong;
 
 use std::borrow::Cow;
@@ -189,6 +190,11 @@ impl From<NodeError> for ServiceError {
                 format!("namespace {name:?} has reached its quota of {limit} bytes")
             }
             NodeError::Strong(error) => strong::detail_of(error),
+            NodeError::Role { name, refusal }
+                if let ringwood_node::RoleRefusal::Standby { origin, is_loading } = &**refusal =>
+            {
+                role::describe_standby(name, origin, *is_loading)
+            }
             _ => error.to_string(),
         };
         let converted = Self::new(code_of(&error), detail).with_streaming_hint();
@@ -289,6 +295,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::WrongNamespaceType { .. } | NodeError::NotASetElement { .. } => Code::OtherKind,
         NodeError::Strong(error) => strong::code_of(error),
         NodeError::HomeUnreachable { .. } => Code::NoLeader,
+        NodeError::Role { refusal, .. } => role::code_of(refusal),
         _ => Code::Internal,
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod history;
 mod key_indexes;
 mod original_cas;
 pub(crate) mod reclaim;
+mod stops;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -43,6 +44,7 @@ pub(crate) async fn run(backend: &Backend) {
         () = when_woken(original_cas::run(backend)) => {}
         () = when_woken(share_quotas) => {}
         () = when_woken(eviction::run(backend)) => {}
+        () = when_woken(stops::run(backend)) => {}
         () = when_woken(plan_growth(backend)) => {}
         () = when_woken(backend.replication.disk_monitor.run()) => {}
         () = when_woken(backend.replication.run_scheduler()) => {}

@@ -23,6 +23,7 @@ mod rows;
 mod split;
 mod staged;
 mod table;
+mod term;
 
 pub(crate) use backup_hold::{BackupHold, mark_moved, moved_collection};
 pub(crate) use command::Command;
@@ -39,3 +40,4 @@ pub use rows::{decode_record, is_valid_row};
 pub use split::{Origin, Seal, SplitRows, Stage};
 pub(crate) use staged::{LOAD_PIECE, Progress, piece_key};
 pub use table::{STATE_KEYSPACE, Slot, Table};
+pub(crate) use term::TermRow;

@@ -37,6 +37,8 @@
 //!   id is used twice.
 //! - `shard-7`: the effects of a long evaluation are logged only if no entry since its start has
 //!   changed a row that it has read.
+//! - `term-1`: after the entry that raises the term of the namespace, neither the shard nor its
+//!   successors apply a write of an earlier term.
 
 mod deletions;
 mod direct;
@@ -82,7 +84,7 @@ use ringwood_protocol::Time;
 
 use crate::cache::Recency;
 use crate::commit::{Committer, Message};
-use crate::format::{DecisionRow, Origin, PreparedRow, Slot, SplitRows, Table};
+use crate::format::{DecisionRow, Origin, PreparedRow, Slot, SplitRows, Table, TermRow};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
 use crate::program::{Halt, Interpreter};
@@ -197,6 +199,7 @@ impl Shard {
             view.rows::<PreparedRow>(Table::Prepared)?;
             view.rows::<DecisionRow>(Table::Decisions)?;
             view.bytes(Table::Staged, &[])?;
+            view.bytes(Table::Fence, TermRow::KEY)?;
             Records::load(view)?;
             Recorder::load(view)?;
             RecentChanges::load(view, Revision::NONE)?;
@@ -367,6 +370,15 @@ impl Shard {
     #[must_use]
     pub fn prepared(&self) -> usize {
         self.state.locks().len()
+    }
+
+    /// Returns whether a transaction that was prepared up to `revision` may still write in `range`.
+    pub(crate) fn has_prepared_write(
+        &self,
+        range: &crate::model::KeyRange,
+        revision: Revision,
+    ) -> bool {
+        self.state.has_prepared_write(range, revision)
     }
 
     /// Returns whether this leader serves many requests that a split would make slower.
@@ -558,6 +570,9 @@ impl Shard {
         for (_, DecisionRow(decision)) in view.rows(Table::Decisions)? {
             committer.restore_decision(now, decision);
         }
+        let logged: Option<TermRow> = view.row(Table::Fence, TermRow::KEY)?;
+        let logged = logged.filter(|row| row.generation == self.tenure.began.generation());
+        self.tenure.term = logged.map_or(0, |row| row.term);
         self.tenure.timers.records = Records::load(&view)?;
         self.tenure.timers.past = Recorder::load(&view)?;
         self.tenure.timers.past.changes = RecentChanges::load(&view, self.tenure.began)?;

@@ -141,6 +141,10 @@ kinds! {
     211 CatchUpReport, Requests, since 17: "The peers that lack its hints, the snapshots that it receives, and whether it is stopping.";
     212 DemandsRequest => DemandsReport, Requests, since 18: "A starting node asks a member for the protections that the cluster demands.";
     213 DemandsReport, Requests, since 18: "The demanded protections that the member knows.";
+    218 BootRequest => BootReport, Requests, since 18: "A node asks the issuer of a cursor of the change feed whether its disk still has that moment.";
+    219 BootReport, Requests, since 18: "Whether the disk was set back to an earlier state without the cluster noticing.";
+    214 TermRequest => TermReport, Requests, since 18: "A fence asks whether a node refuses the writes of the earlier terms of a namespace.";
+    215 TermReport, Requests, since 18: "Whether it does and has passed on all that it held for other nodes, and its seen-clocks.";
     230 AddressRequest => AddressReport, Requests, since 18: "A starting member asks for the peer address that the cluster records for it.";
     231 AddressReport, Requests, since 18: "That address.";
 }
@@ -422,6 +426,10 @@ mod tests {
         211 CatchUpReport Requests 17
         212 DemandsRequest Requests 18
         213 DemandsReport Requests 18
+        218 BootRequest Requests 18
+        219 BootReport Requests 18
+        214 TermRequest Requests 18
+        215 TermReport Requests 18
         230 AddressRequest Requests 18
         231 AddressReport Requests 18
     ";

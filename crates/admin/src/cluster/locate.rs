@@ -110,6 +110,7 @@ async fn read_replicas(
             namespace: namespace.id(),
             key: key.clone(),
             request: ReplicaRequest::Read,
+            term: 0,
         })
     };
     if backend.member().is_none() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_api::json::{BackupStatus, NodeState};
 use ringwood_control::topology::is_hidden;
 use ringwood_env::{Clock, SystemClock};
-use ringwood_node::ShardsReport;
+use ringwood_node::{Policy, ShardsReport, StoredRole};
 use ringwood_protocol::swim::State;
 use ringwood_service::admin::{ClusterSnapshot, is_departing};
 use ringwood_service::internals::Backend;
@@ -223,6 +223,16 @@ fn of_cluster(snapshot: &ClusterSnapshot) -> Facts {
         let (id, name) = (namespace.id, &namespace.name);
         (facts.add("namespace", id, format!("Namespace {name} was created")))
             .ending(format!("Namespace {name} was dropped"));
+        let policy: Policy = serde_json::from_slice(&namespace.policy).unwrap_or_default();
+        let role = match policy.role {
+            StoredRole::Primary if policy.term == 0 => continue,
+            StoredRole::Primary => "is a primary, and accepts writes",
+            StoredRole::Standby { .. } if policy.is_loading() => "is loading its first copy",
+            StoredRole::Standby { .. } => "is a standby",
+            StoredRole::Stopped { .. } => "has stopped its writes for a switch",
+        };
+        let subject = format!("role of {id}");
+        facts.add("namespace", subject, format!("Namespace {name} {role}"));
     }
     let settings = format!("{:?}", settings::describe(topology));
     facts

@@ -295,7 +295,15 @@ codes! {
     ChangesExpired 410 "CHANGES_EXPIRED" false "The changes are no longer kept"
         "The cursor of the change feed is older than the kept changes; start again with all keys.";
     ChangesReset 410 "CHANGES_RESET" false "The change feed was reset"
-        "The namespace was restored, undropped or created again after the cursor was issued; start again with all keys.";
+        "The namespace was restored, undropped, created again or set back to an older copy after the cursor was issued; start again with all keys.";
+    NamespaceIsStandby 409 "NAMESPACE_IS_STANDBY" false "The namespace is a standby"
+        "The namespace follows a source and accepts only the writes of its feeder; write to the source, or run `ringwood namespace promote`.";
+    WritesStopped 503 "WRITES_STOPPED" true "Writes are stopped for a switch"
+        "The namespace accepts no writes while it switches to a standby or to another mode.";
+    NamespaceLoading 503 "NAMESPACE_LOADING" true "The namespace is loading"
+        "A mirror or an import has not completed its first copy, so the namespace serves no other client.";
+    TermEnded 409 "TERM_ENDED" false "The term has ended"
+        "The request names a term of a namespace that has since changed its role or its feeder, or that was replaced.";
 }
 
 impl Code {

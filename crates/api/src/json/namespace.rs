@@ -7,6 +7,8 @@
 //! their schemas from the node, so a new field belongs here only if a client's code uses it.
 
 pub(super) mod etcd_import;
+pub(super) mod mode;
+pub(super) mod standby;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
@@ -55,6 +57,15 @@ pub struct NamespaceReply<P = Policy> {
     /// The present number of shards, if they split.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
+    /// The number of changes of the role. Older servers omit it.
+    #[serde(default)]
+    pub term: u64,
+    /// Decides who may write the namespace. Older servers omit it.
+    #[serde(default)]
+    pub role: standby::NamespaceRole,
+    /// The position of a standby's feeder, without its state. Absent if this node cannot read it now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<standby::PositionReply>,
 }
 
 /// One step in a round that splits each shard of a namespace once.
@@ -267,6 +278,9 @@ pub struct Policy {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<bool>,
+    /// Whether eviction deletes only keys that have a time to live.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evict_volatile: Option<bool>,
     /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protected: Option<bool>,

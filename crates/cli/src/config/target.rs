@@ -174,20 +174,78 @@ impl SecondCluster {
             target.token_file = self.to_token_file.or(target.token_file);
             return target.client();
         }
-        target.url = self.to_url;
-        target.token_file = self.to_token_file;
-        target.ca_cert = self.to_ca_cert;
-        target.client_cert = self.to_client_cert;
-        target.client_key = self.to_client_key;
-        target.prefer_region = None;
-        target.ignores_variables = true;
-        target
-            .client()
+        let certs = [self.to_ca_cert, self.to_client_cert, self.to_client_key];
+        (target.other_cluster(self.to_url, self.to_token_file, certs))
             .context("cannot use the options of --to-url")
     }
 }
 
+/// The options of `namespace promote` that reach the source's cluster.
+#[derive(Args, Clone, Debug)]
+#[expect(
+    clippy::struct_field_names,
+    reason = "the names are those of the options"
+)]
+pub(crate) struct SourceCluster {
+    /// Addresses of the source's cluster, as for --url. The default is those that the mirror has used.
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    from_url: Vec<String>,
+    /// Like --token-file, for the source.
+    #[arg(long, value_name = "FILE")]
+    from_token_file: Option<PathBuf>,
+    /// Like --ca-cert, for the source.
+    #[arg(long, value_name = "FILE")]
+    from_ca_cert: Option<PathBuf>,
+    /// Like --client-cert, for the source.
+    #[arg(long, value_name = "FILE")]
+    from_client_cert: Option<PathBuf>,
+    /// Like --client-key, for the source.
+    #[arg(long, value_name = "FILE", requires = "from_client_cert")]
+    from_client_key: Option<PathBuf>,
+}
+
+impl SourceCluster {
+    /// Creates a client of the source, for which a standby has `recorded` these addresses. The credentials of
+    /// `standby` go only to its own addresses.
+    pub(crate) fn client(self, standby: &Target, recorded: &[String]) -> anyhow::Result<Client> {
+        let mut target = standby.clone();
+        let own = standby.client()?;
+        if self.from_url.is_empty() && recorded.iter().any(|url| own.bases().contains(url)) {
+            target.token_file = self.from_token_file.or(target.token_file);
+            return target.client();
+        }
+        let urls = match self.from_url.is_empty() {
+            true => recorded.to_vec(),
+            false => self.from_url,
+        };
+        let certs = [
+            self.from_ca_cert,
+            self.from_client_cert,
+            self.from_client_key,
+        ];
+        (target.other_cluster(urls, self.from_token_file, certs))
+            .context("cannot use the options for the source")
+    }
+}
+
 impl Target {
+    /// Creates a client of another cluster, with none of this target's credentials.
+    fn other_cluster(
+        mut self,
+        urls: Vec<String>,
+        token_file: Option<PathBuf>,
+        [ca_cert, client_cert, client_key]: [Option<PathBuf>; 3],
+    ) -> anyhow::Result<Client> {
+        self.url = urls;
+        self.token_file = token_file;
+        self.ca_cert = ca_cert;
+        self.client_cert = client_cert;
+        self.client_key = client_key;
+        self.prefer_region = None;
+        self.ignores_variables = true;
+        self.client()
+    }
+
     /// Records where the server and the namespace come from. One that has its default only because
     /// its variable is empty is usually a mistake in a script, and could select the wrong data.
     pub(crate) fn note_sources(&mut self, matches: &ArgMatches) {
@@ -221,8 +279,10 @@ impl Target {
         let ca_cert = self.ca_cert()?;
         let client_cert = self.client_cert()?;
         let options = Options {
+            term: None,
             token: self.token()?,
             sloppy: self.sloppy()?,
+            is_synced: false,
             servers: self
                 .bases(ca_cert.is_some() || client_cert.is_some() || self.has_scheme("https"))?,
             ca_cert,

@@ -58,6 +58,16 @@ impl ClientBuilder {
         self
     }
 
+    /// Makes the client the feeder of a standby: each request names `term`, and fails once that has ended.
+    #[cfg(feature = "unstable-admin")]
+    pub fn term(mut self, term: &ringwood_api::json::TermId) -> Self {
+        match HeaderValue::try_from(term.to_string()) {
+            Ok(header) => self.config.term = Some(header),
+            Err(_) => self.addresses = Err(invalid("the uid of a term must be printable ASCII")),
+        }
+        self
+    }
+
     /// Uses TLS, and trusts only the CAs in `pem`, which is the content of a PEM file. By default,
     /// an `https://` address is verified against the CAs of the operating system.
     pub fn ca_cert(mut self, pem: impl AsRef<[u8]>) -> Self {
@@ -173,7 +183,7 @@ impl ClientBuilder {
     }
 
     /// Asks the server to time each data request, and passes each result to `receive` as JSON. It has
-    /// the fields of an entry of `/v1/cluster/slow-requests`. A server before 0.13.0 sends none.
+    /// the fields of an entry of `/v1/cluster/slow-requests`.
     pub fn on_trace(
         mut self,
         receive: impl Fn(&str) + Send + Sync + RefUnwindSafe + 'static,
@@ -200,6 +210,7 @@ impl ClientBuilder {
             timeout: self.timeout,
             consistency: None,
             sloppy: None,
+            is_synced: false,
         };
         let limits = Arc::default();
         Ok(Client { scope, limits })

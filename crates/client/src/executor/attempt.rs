@@ -205,6 +205,9 @@ impl Executor {
         if let Some(authorization) = &self.config.authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
+        if let Some(term) = &self.config.term {
+            headers.insert(ringwood_api::json::TERM_HEADER, term.clone());
+        }
         if self.config.routing.discovers() {
             headers.insert(EPOCH, epoch.into());
         }

@@ -2,11 +2,11 @@
 //!
 //! Once a command is committed, every node applies it to its own catalog.
 
-use ringwood_control::topology::{self, Command, Feature, Generation, Home, Topology};
+use ringwood_control::topology::{self, Command, Generation, Home, Topology};
 
 use super::Cluster;
 use crate::error::NodeError;
-use crate::namespace::{Policy, PolicyChange};
+use crate::namespace::{Namespace, Policy, PolicyChange, StoredRole};
 use crate::storage::catalog::{self, policy_of};
 
 impl Cluster {
@@ -84,8 +84,27 @@ impl Cluster {
                 .topology()
                 .map_or(0, |one| one.groups().of(known.id).count());
             policy.check_rerouting(name == catalog::DEFAULT_NAMESPACE, shards)?;
-            self.cx.node.require(Feature::RoutingChanges)?;
         }
+        self.check_features(&policy)?;
+        Ok(Command::UpdateNamespace {
+            id: known.id,
+            revision: known.revision,
+            policy: catalog::encode(&policy),
+        })
+    }
+
+    /// Returns the command that gives `namespace` a role, if the term of this handle is still the present
+    /// one. The command is refused if the policy has changed since the revision that this node knows.
+    ///
+    /// # Errors
+    /// The validation errors of [`NamespaceAdmin::change_role`](crate::NamespaceAdmin::change_role).
+    pub fn change_role(
+        &self,
+        namespace: &Namespace,
+        role: StoredRole,
+    ) -> Result<Command, NodeError> {
+        let known = self.find_namespace(namespace.name())?;
+        let policy = namespace.next_term(known.id, &policy_of(known)?, role)?;
         self.check_features(&policy)?;
         Ok(Command::UpdateNamespace {
             id: known.id,
@@ -99,7 +118,7 @@ impl Cluster {
     /// # Errors
     /// As [`drop_namespace`](Self::drop_namespace).
     pub fn drop_to_trash(&self, name: &str) -> Result<Command, NodeError> {
-        match self.topology().filter(|one| one.supports(Feature::Trash)) {
+        match self.topology() {
             Some(topology) => Ok(Command::Trash {
                 step: self.cx.node.drop_step(topology, name)?,
             }),
@@ -116,10 +135,7 @@ impl Cluster {
         policy_of(known)?.check_unprotected(name, "dropped")?;
         let (id, revision) = (known.id, known.revision);
         // The namespace may have been protected by a change that this node has not applied yet.
-        Ok(match self.cx.node.supports(Feature::ProtectedNamespaces) {
-            true => Command::DropUnchangedNamespace { id, revision },
-            false => Command::DropNamespace { id },
-        })
+        Ok(Command::DropUnchangedNamespace { id, revision })
     }
 
     /// Rejects a policy while a member may be unable to decode it.

@@ -14,7 +14,7 @@ use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
-use crate::namespace::{Namespace, Policy, PolicyChange};
+use crate::namespace::{Namespace, Policy, PolicyChange, StoredRole};
 use crate::request::NamespacePage;
 use crate::storage::SizeSample;
 use crate::storage::catalog::DEFAULT_NAMESPACE;
@@ -268,7 +268,23 @@ impl NamespaceAdmin<'_> {
             policy.check_rerouting(name == DEFAULT_NAMESPACE, policy.shard_count().into())?;
         }
         self.upgrade_format_for(&policy)?;
-        catalog.update(store, name, change)
+        catalog.update(store, name, |old| old.policy().updated(change))
+    }
+
+    /// Gives `namespace` a role, if the term of this handle is still the present one.
+    ///
+    /// # Errors
+    /// [`NodeError::Role`], [`NodeError::NoSuchNamespace`], [`NodeError::NotUpgraded`], or the errors of a write.
+    pub fn change_role(
+        self,
+        namespace: &Namespace,
+        role: StoredRole,
+    ) -> Result<Arc<Namespace>, NodeError> {
+        let NodeInner { catalog, store, .. } = self.shared;
+        self.upgrade_format_for(&namespace.policy().with_role(role.clone()))?;
+        catalog.update(store, namespace.name(), |present| {
+            namespace.next_term(present.id(), present.policy(), role)
+        })
     }
 
     /// Upgrades the node format before a policy with newer fields is stored. An earlier release then
@@ -278,14 +294,8 @@ impl NamespaceAdmin<'_> {
             if self.shared.placement().is_known() && !self.shared.supports(feature) {
                 return Err(NodeError::NotUpgraded { feature });
             }
-            self.shared
-                .upgrade_format_for_shards(NodeFormat::of(feature))?;
         }
-        if policy.is_strong() {
-            let format = NodeFormat::of(Feature::BatchedLog);
-            self.shared.upgrade_format_for_shards(format)?;
-        }
-        Ok(())
+        Ok(self.shared.raise_format_for(policy)?)
     }
 
     /// Deletes a namespace with all its keys at once, and revokes the tokens that are scoped to it.
@@ -302,7 +312,7 @@ impl NamespaceAdmin<'_> {
         if is_upgraded && catalog.find(name).is_ok() {
             // An earlier release would leave the stored floors behind its own drops.
             let format = NodeFormat::of(Feature::GenerationFloors);
-            self.shared.upgrade_format_for_shards(format)?;
+            self.shared.raise_format(format)?;
         }
         catalog.drop(store, name, is_upgraded)?;
         self.shared.tokens().on_namespace_dropped();

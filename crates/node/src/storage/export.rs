@@ -105,6 +105,16 @@ impl PartitionStore {
         Ok((told, ticket))
     }
 
+    /// Waits until every write that holds a partition lock, or has held one, is visible and durable.
+    pub(crate) fn await_writes(&self) -> Result<(), NodeError> {
+        for partition in self.ring().partitions().iter() {
+            drop(self.allocator.lock(&[partition]));
+        }
+        let ticket = self.db.submit(&self.barrier()?, Durability::Synced)?;
+        self.db.wait_for(ticket)?;
+        Ok(())
+    }
+
     /// Returns a batch that changes nothing. Once it is synced, all earlier writes are visible.
     pub(super) fn barrier(&self) -> Result<Batch, NodeError> {
         let mut batch = Batch::new();

@@ -83,6 +83,10 @@ impl PartitionStore {
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
+        // INVARIANT fence-1: checked under the partition lock. An intent may have been acknowledged.
+        if draft.intent.is_none() {
+            namespace.check_latest_term()?;
+        }
         if is_manifest(Some(&draft.sibling.content_type)) {
             self.check_upload_open(
                 &mut guard,

@@ -471,6 +471,7 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
         namespace: FIRST,
         key: "key".into(),
         request: write(&world, a),
+        term: 0,
     };
     let keep = StoreHint {
         target: world.id(d),

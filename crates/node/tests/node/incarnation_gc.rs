@@ -135,6 +135,7 @@ fn purged_or_overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
             namespace: namespace.id(),
             key: "key".into(),
             request,
+            term: 0,
         };
         cluster.answer(at, PeerRequest::Key(request))
     };

@@ -33,6 +33,7 @@ mod replicated;
 mod replicated_batches;
 mod requests;
 mod restarts;
+mod roles;
 mod scans;
 mod scrub;
 mod shipping;

@@ -313,6 +313,21 @@ fn reads_and_mints_of_a_later_epoch_wait_until_that_is_known() {
 }
 
 #[test]
+fn read_that_waits_for_the_disk_is_counted() {
+    let mut world = World::new();
+    world.set("default", "key", vec![5; 5000]);
+    world.node().engine().flush().unwrap();
+    world.restart();
+    let view = Arc::new(View::new(&topology(&world)));
+    world.node().placement().set_view(view).unwrap();
+    // The second read finds its block in the cache.
+    for _ in 0..2 {
+        assert!(found(&world, "key").is_some());
+        assert_eq!(world.node().statistics().requests_blocked, 1);
+    }
+}
+
+#[test]
 fn request_for_a_new_namespace_waits_for_it_and_is_refused_after_its_drop() {
     // A change of the catalog waits for the engine's threads.
     let world = World::with(|config| config.engine.threads = 1);
@@ -325,6 +340,7 @@ fn request_for_a_new_namespace_waits_for_it_and_is_refused_after_its_drop() {
             namespace: NamespaceId::new(2),
             key: "a".into(),
             request: ReplicaRequest::Read,
+            term: 0,
         });
         match node.replica().serve(node.now(), request) {
             ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
@@ -354,6 +370,7 @@ fn hint_for_an_unknown_namespace_does_not_block_its_queue() {
         namespace: NamespaceId::new(2),
         key: "a".into(),
         request: arrives(1, START, "value"),
+        term: 0,
     });
     let delivery = ringwood_node::HintDelivery {
         epoch: view.epoch(),

@@ -160,6 +160,7 @@ fn puts_deletes_and_groups_reach_every_remote_replica_after_a_crash() {
             above: Hlc::ZERO,
             limit: Hlc::at(START * 2),
         },
+        term: 0,
     };
     let minted = cluster.answer(MINTER, PeerRequest::Group(group));
     assert!(matches!(minted, PeerReply::Minted(_)), "{minted:?}");

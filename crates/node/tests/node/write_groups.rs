@@ -39,6 +39,7 @@ fn ask(
         partition,
         writes: writes.into(),
         request,
+        term: 0,
     };
     match node.replica().serve(node.now(), PeerRequest::Group(asked)) {
         ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),

@@ -99,7 +99,7 @@ impl Queue {
                 || matches!(id, Id::ScriptFlush | Id::ScriptHelp | Id::ScriptKill)
                 || command.spec().is_subcommand_of("function")
                 || command.spec().is_slow_log()
-                || matches!(id, Id::Monitor | Id::ReplConf | Id::Sync)
+                || matches!(id, Id::Monitor | Id::ReplConf | Id::RingwoodTerm | Id::Sync)
                 || (id == Id::Client && command.args()[1].eq_ignore_ascii_case(b"reply"))
                 || (id == Id::Client && command.args()[1].eq_ignore_ascii_case(b"tracking"))
                 || command.spec().is_subcommand_of("cluster")

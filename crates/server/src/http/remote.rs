@@ -89,7 +89,7 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
     }
 
     /// Checks the forwarded address, the host, the origin and the token of a request, in that order.
-    /// Sets the principal of `caller`.
+    /// Sets the principal and the term of `caller`.
     #[inline]
     pub(crate) fn identify(
         &self,
@@ -107,6 +107,13 @@ Problem::new(Code::Overloaded, detail).header(CONNECTION, HeaderValue::from_stat
             Some(_) => error.into(),
             None => tokens::challenge(error, credentials),
         })?;
+        if headers
+            .term
+            .is_some_and(|term| !caller.name_term(term.as_bytes()))
+        {
+            let detail = "the header Ringwood-Term must have the form UID.TERM";
+            return Err(Problem::new(Code::HeaderInvalid, detail));
+        }
         Ok(())
     }
 

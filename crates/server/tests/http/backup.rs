@@ -128,6 +128,51 @@ async fn backup_4_restore_has_whole_transactions_its_locks_and_later_revisions()
 }
 
 #[tokio::test]
+async fn restored_standby_is_a_primary_unless_it_was_loading() {
+    let (server, target) = (start(2), tempfile::tempdir().unwrap());
+    let url = format!("file://{}/backups", target.path().display());
+    let client = &mut Client::connect(server.address).await;
+    create(client, json!({"mode": "strong"})).await;
+    for (name, is_loading) in [("bank", false), ("default", true)] {
+        let path = format!("/v1/namespaces/{name}");
+        assert_eq!(client.put(&format!("{path}/raw/k"), b"1").await.status, 204);
+        let expected = client.get(&format!("{path}/role")).await.json()["current"].take();
+        let role =
+            json!({"state": "standby", "feeder": "mirror", "urls": [], "is_loading": is_loading});
+        let body = json!({"expected": expected, "role": role});
+        assert_eq!(
+            client
+                .json("PUT", &format!("{path}/role"), &body)
+                .await
+                .status,
+            200
+        );
+    }
+    run_job(client, "/v1/backups", json!({"url": url})).await;
+    run_job(
+        client,
+        "/v1/backups/restore",
+        json!({"url": url, "overwrite": true}),
+    )
+    .await;
+
+    assert_eq!(client.get("/v1/namespaces/bank/raw/k").await.json(), 1);
+    assert_eq!(
+        client.put("/v1/namespaces/bank/raw/k", b"2").await.status,
+        204
+    );
+    client
+        .get("/kv/k")
+        .await
+        .assert_problem(503, "NAMESPACE_LOADING");
+    let path = "/v1/namespaces/default/role";
+    let expected = client.get(path).await.json()["current"].take();
+    let body = json!({"expected": expected, "role": {"state": "primary"}});
+    assert_eq!(client.json("PUT", path, &body).await.status, 200);
+    assert_eq!(client.get("/kv/k").await.json(), 1);
+}
+
+#[tokio::test]
 async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shards() {
     let (server, target) = (start(4), tempfile::tempdir().unwrap());
     let url = format!("file://{}/backups", target.path().display());

@@ -5,6 +5,7 @@ mod features;
 mod regions;
 mod shards;
 mod space;
+mod standby;
 mod tokens;
 
 use std::net::SocketAddr;

@@ -14,7 +14,7 @@ use crate::Running;
 use crate::client::{self, Answer, Client};
 use crate::resp::{self, Redis};
 
-ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, etcd, headers, keys, past, redis, strong, tracking, transactions);
+ringwood_testkit::transcript_tests!(ServerAdapter::new; access, bad_input, conflicts, etcd, headers, keys, past, redis, standby, strong, tracking, transactions);
 
 struct ServerAdapter {
     session: Option<Session>,

@@ -99,6 +99,8 @@ operations! {
     Expire "expire" Write Write;
     Scan "scan" Read Read;
     Changes "changes" Read Read;
+    PositionGet "position_get" Read Read;
+    PositionPut "position_put" Write Write;
     Batch "batch" Write Write;
     BatchRead "batch_read" Read Read;
     CounterGet "counter_get" Read Read;
@@ -135,6 +137,11 @@ operations! {
     NamespaceGet "namespace_get" Read Describe;
     NamespaceCreate "namespace_create" Admin Administer;
     NamespaceSet "namespace_set" Admin Configure;
+    NamespaceRoleGet "namespace_role_get" Read Describe;
+    NamespaceRoleSet "namespace_role_set" Admin Write;
+    NamespaceFence "namespace_fence" Admin Write;
+    NamespaceMode "namespace_mode" Admin Administer;
+    NamespaceSwap "namespace_swap" Admin Administer;
     NamespaceDrop "namespace_drop" Admin Administer;
     NamespaceUndrop "namespace_undrop" Admin Administer;
     NamespacePurge "namespace_purge" Admin Administer;

@@ -77,6 +77,7 @@ pub(super) fn code_of(error: &Error) -> Code {
         Error::VersionsNotKept => Code::VersionsNotKept,
         Error::FutureMoment { .. } => Code::FutureTime,
         Error::KeyNotFound => Code::KeyNotFound,
+        Error::TermEnded => Code::WritesStopped,
         Error::PinLost => Code::SnapshotExpired,
         Error::QuotaExceeded => Code::QuotaExceeded,
         Error::DiskFull => Code::DiskFull,

@@ -1,16 +1,17 @@
 //! The guarded operations on namespaces.
 
+use std::iter;
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, PurgeReply, SplitReply,
-    UndropBody,
+    DropReply, FenceBody, FenceReply, HomeBody, HomeReply, NamespaceList, NamespaceReply,
+    NamespaceRole, PurgeReply, RoleBody, RoleReply, SplitReply, UndropBody,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, FieldAccess, Namespace, Policy, PolicyChange, PolicyField};
 
 use crate::admin::Namespaces;
-use crate::auth::{Operation, Target};
+use crate::auth::{Extent, Operation, Permission, Target};
 use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -101,9 +102,56 @@ impl Guarded<'_, Namespaces<'_>> {
         name: Option<&str>,
     ) -> Result<Arc<Namespace>> {
         let target = Target::namespace(name.unwrap_or(DEFAULT_NAMESPACE));
-        let namespace = self.prepare(context, operation, &target)?.resolve(name)?;
+        let namespaces = self.prepare(context, operation, &target)?;
+        let namespace = namespaces.resolve(name)?;
+        // A position is no data of the namespace, so it can be read while the namespace is loading.
+        if matches!(operation.permission(), Permission::Read | Permission::Write)
+            && operation != Operation::PositionGet
+        {
+            return namespaces.admit(context.caller, namespace);
+        }
         context.caller.set_namespace(namespace.id());
         Ok(namespace)
+    }
+
+    /// Runs [`Namespaces::role`].
+    pub async fn role(self, context: &RequestContext<'_>, name: &str) -> Result<RoleReply> {
+        let target = Target::namespace(name);
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceRoleGet, target)?;
+        pass.finish(namespaces.role(context, name).await)
+    }
+
+    /// Runs [`Namespaces::set_role`]. The caller must be able to write all keys of the namespace.
+    pub async fn set_role(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &RoleBody,
+    ) -> Result<RoleReply> {
+        let role = match body.role {
+            NamespaceRole::Primary => "primary",
+            NamespaceRole::Standby(_) => "standby",
+            NamespaceRole::Stopped { .. } => "stopped",
+        };
+        let target = Target {
+            subject: Some(role),
+            ..Target::namespace(name)
+        };
+        let target = target.extents(iter::once(Extent::ALL));
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceRoleSet, target)?;
+        pass.finish(namespaces.set_role(context, name, body).await)
+    }
+
+    /// Runs [`Namespaces::fence`]. The caller must be able to write all keys of the namespace.
+    pub async fn fence(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &FenceBody,
+    ) -> Result<FenceReply> {
+        let target = Target::namespace(name).extents(iter::once(Extent::ALL));
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceFence, target)?;
+        pass.finish(namespaces.fence(context, name, body).await)
     }
 
     /// Runs [`Namespaces::describe`].

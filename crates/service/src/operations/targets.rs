@@ -58,9 +58,12 @@ pub(super) fn of_operation(operation: &model::Operation) -> impl Extents<'_> {
             lease: NewLease::Chosen { id },
             ..
         } => Some(Extent::Lease(*id)),
-        Op::Grant { .. } | Op::Pin | Op::Run { .. } | Op::Fence { .. } | Op::Nested { .. } => {
-            Some(Extent::ALL)
-        }
+        Op::Grant { .. }
+        | Op::Pin
+        | Op::RaiseTerm { .. }
+        | Op::Run { .. }
+        | Op::Fence { .. }
+        | Op::Nested { .. } => Some(Extent::ALL),
     };
     keys.into_iter().chain(operation.lease().map(Extent::Lease))
 }

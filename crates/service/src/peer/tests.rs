@@ -61,6 +61,7 @@ fn ask(key: impl Into<Bytes>, request: ReplicaRequest) -> PeerRequest {
         namespace: NamespaceId::new(1),
         key: key.into(),
         request,
+        term: 0,
     })
 }
 

@@ -89,6 +89,7 @@ impl<'a> Holder<'a> {
             lease: self.lease,
             value: Bytes::new(),
             wait: Duration::from_micros(2 * LEASE_TTL),
+            term: 0,
         };
         let Some(response) = self.send(Request::Lock(request)).await? else {
             return Ok(None);

@@ -106,6 +106,7 @@ async fn lock(session: &Session, lease: LeaseId) -> Result<Revision, Broken> {
         lease,
         value: Bytes::new(),
         wait: WAIT,
+        term: 0,
     });
     loop {
         let response = send_until_served(session, request.clone()).await?;

@@ -87,6 +87,7 @@ fn read_replicas(
             namespace,
             key: key.clone(),
             request: ReplicaRequest::Read,
+            term: 0,
         });
         let address = &view.node(id).expect("a member").peer_address;
         let at: usize = address.parse().expect("an index");

@@ -28,6 +28,7 @@ pub(super) fn disturb(sim: &mut Sim, at: usize, node: &Node, pull: &PullRequest)
                 namespace: NAMESPACE,
                 key: key_name(key),
                 request,
+                term: 0,
             })
             .to_vec()
             .into(),

@@ -140,6 +140,7 @@ impl Batch {
                     .collect(),
                 independent: true,
                 idempotency: self.transaction.idempotency.clone(),
+                term: self.transaction.term,
                 ..Transaction::default()
             };
             let request = ShardRequest::Transact { transaction };

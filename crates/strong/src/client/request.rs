@@ -140,7 +140,9 @@ impl Request {
                 }
                 PastRequest::Scan { .. } | PastRequest::RaiseFloor { .. } => None,
             },
-            ShardRequest::Transact { transaction } if !transaction.has_programs() => {
+            ShardRequest::Transact { transaction }
+                if !transaction.has_programs() && !transaction.raises_term() =>
+            {
                 Some(Self::Transact(transaction))
             }
             _ => None,
@@ -185,11 +187,11 @@ pub struct ScanRequest {
 pub struct WatchRequest {
     /// The keys to watch.
     pub range: KeyRange,
-    /// The position after which events are wanted. Without a cursor, the response comes at once and
-    /// has the present position and no events.
+    /// The position after which events are wanted. Without a cursor, the response has no events and the
+    /// present position, which follows every write that was acknowledged before the request.
     pub cursor: Option<WatchCursor>,
     /// The approximate maximum size of the events, in bytes. The events of a revision stay together.
-    /// See also [`Event::KEYS_ONLY`].
+    /// See also [`Event::KEYS_ONLY`] and [`Event::WITH_ROWS`].
     pub len_max: u32,
     /// How long to wait for the first event.
     pub wait: Duration,
@@ -206,6 +208,8 @@ pub struct LockRequest {
     pub value: Bytes,
     /// How long to wait while another lease holds the lock.
     pub wait: Duration,
+    /// The [term](Transaction::term) of each attempt. The node sets it when it admits the request.
+    pub term: u64,
 }
 
 /// The successful result of a [`Request`].

@@ -87,6 +87,7 @@ impl Plan {
             }
             let part = parts.entry(shard).or_default();
             part.transaction.independent = transaction.independent;
+            part.transaction.term = transaction.term;
             part.transaction.then.push(operation);
             part.operations.push(position);
             copies += 1;

@@ -244,6 +244,8 @@ pub struct NamespaceOptions {
     pub is_quota_reached: bool,
     /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
     pub is_staged: bool,
+    /// The term of the namespace in this node's catalog. A leader refuses the writes of earlier terms.
+    pub term: u64,
     /// How often the namespace has gone to the trash. Each time ends the requests that wait in it.
     pub drops: u32,
 }

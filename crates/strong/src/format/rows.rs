@@ -62,6 +62,7 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         Table::Elements => CollectionId::of_row_key(key).is_some(),
         Table::Past => super::past::is_valid(key, value),
         Table::Fence if key == BackupHold::KEY => BackupHold::decode(value).is_ok(),
+        Table::Fence if key == super::TermRow::KEY => super::TermRow::decode(value).is_ok(),
         Table::Fence => key.is_empty() && UnixMillis::decode(value).is_ok(),
         Table::Split => SplitRows::default().set(key, Some(value)).is_some(),
         Table::Staged if key.is_empty() => Progress::decode(value).is_ok(),

@@ -170,6 +170,8 @@ pub struct Config {
     pub keep_versions_ms: Option<u64>,
     /// Whether a restore is filling the namespace, which is hidden. The timers of its leases then stand still.
     pub is_staged: bool,
+    /// The term of the namespace in this node's catalog. A leader refuses the writes of earlier terms.
+    pub term: u64,
 }
 
 /// A request to the group's shard.

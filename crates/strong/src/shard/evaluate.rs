@@ -21,6 +21,9 @@ pub(super) use leases::{live_lease, live_leases, revoke};
 
 /// Checks the conditions of `transaction`, and runs one of its branches.
 pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Result<Verdict, Halt> {
+    if transaction.term < draft.environment.term && transaction.needs_term() {
+        return Err(Error::TermEnded.into());
+    }
     // Only a part of a transaction across shards has no revision.
     draft.environment.may_be_large =
         transaction.may_be_large() && draft.environment.revision != Revision::NONE;
@@ -182,6 +185,10 @@ fn run(
             // INVARIANT manifests-1: a hidden manifest can return, so its chunks must stay.
             let result = draft.with_hidden(|draft| get(draft, key, results_len))?;
             raise_fence(draft, *time).map(|()| result)
+        }
+        Operation::RaiseTerm { term, .. } => {
+            draft.raise_term(*term);
+            Ok(OpResult::Got { record: None })
         }
         Operation::Pin => {
             let last = draft.environment.last;

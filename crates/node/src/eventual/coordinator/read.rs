@@ -86,6 +86,7 @@ impl QuorumRead {
                 namespace: self.location.namespace,
                 key: self.location.key.clone(),
                 request,
+                term: 0,
             }),
         }
     }

@@ -33,6 +33,8 @@ pub struct QuorumWrite {
     namespace: NamespaceId,
     partition: PartitionId,
     writes: Writes,
+    /// The term of the namespace in which the write was admitted.
+    term: u64,
     /// The fixed timestamp of the last write, if the write delivers an intent.
     intent_time: Option<Hlc>,
     /// The encoded record of a single key, which all store requests of that version share.
@@ -121,6 +123,7 @@ impl QuorumWrite {
             namespace,
             partition,
             writes,
+            term: 0,
             intent_time: None,
             record: None,
             last_mint: None,
@@ -129,6 +132,13 @@ impl QuorumWrite {
             shipped_len_min: confirmations::VALUE_LEN_MIN,
             now: Time::ZERO,
         }
+    }
+
+    /// Sets the term of the namespace in which the write was admitted. The default is 0.
+    #[must_use]
+    pub fn in_term(mut self, term: u64) -> Self {
+        self.term = term;
+        self
     }
 
     /// Sets the size, in bytes, from which other regions get the value only from the origin's
@@ -188,7 +198,7 @@ impl QuorumWrite {
     }
 
     fn mint(&self, epoch: Epoch, above: Hlc, limit: Hlc) -> PeerRequest {
-        match &self.writes {
+        let request = match &self.writes {
             Writes::Key(key, payload) => {
                 let payload = payload.clone();
                 let request = ReplicaRequest::Mint {
@@ -212,7 +222,8 @@ impl QuorumWrite {
             Writes::Extension { key, expiry, .. } => {
                 self.key_request(epoch, key, ReplicaRequest::Extend(expiry.clone()))
             }
-        }
+        };
+        request.in_term(self.term)
     }
 
     fn store(&mut self, epoch: Epoch, version: Version) -> PeerRequest {
@@ -290,6 +301,7 @@ impl QuorumWrite {
             namespace: self.namespace,
             key: key.clone(),
             request,
+            term: 0,
         })
     }
 
@@ -305,6 +317,7 @@ impl QuorumWrite {
             partition: self.partition,
             writes: Arc::clone(writes),
             request,
+            term: 0,
         })
     }
 }

@@ -126,6 +126,7 @@ fn encode_hint(place: PartitionKey, request: ReplicaRequest) -> Box<[u8]> {
         namespace: place.namespace,
         key: place.key,
         request,
+        term: 0,
     });
     request.to_vec().into()
 }

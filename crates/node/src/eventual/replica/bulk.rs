@@ -89,6 +89,7 @@ mod tests {
                 namespace: NamespaceId::new(namespace),
                 key: "k".into(),
                 request,
+                term: 0,
             });
             request.bulk_work().map(|work| work.namespace().get())
         };

@@ -233,6 +233,10 @@ impl Executor<'_> {
             tracing::warn!(namespace = %request.namespace, "rejected a malformed write from another node");
             return Ok(Some(refused()));
         }
+        // INVARIANT fence-1: the store then checks that the term of this handle is still the latest.
+        if request.term < namespace.policy().term && request.is_mint() {
+            return Ok(Some(refused()));
+        }
         let partition = self.shared.store.partition(&namespace, &request.key);
         let me = self.shared.identity.node;
         let role = match request.request {
@@ -301,6 +305,12 @@ impl Executor<'_> {
         } = *request;
         let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if writes.is_empty() || namespace.policy().conflicts.keeps_siblings() {
+            return Ok(Some(refused()));
+        }
+        // INVARIANT fence-1: as for one key.
+        if request.term < namespace.policy().term
+            && matches!(request.request, WriteGroup::Mint { .. })
+        {
             return Ok(Some(refused()));
         }
         for (key, payload) in writes.iter() {
@@ -473,6 +483,7 @@ fn encode_store(mint: &KeyRequest, record: Bytes, deadline: Option<UnixMillis>) 
         namespace: mint.namespace,
         key: mint.key.clone(),
         request: ReplicaRequest::Store { record, deadline },
+        term: 0,
     };
     PeerRequest::Key(store).to_vec()
 }
@@ -482,6 +493,7 @@ fn encode_group_store(mint: &GroupRequest, last: Version) -> Vec<u8> {
     let store = GroupRequest {
         epoch: Epoch::default(),
         request: WriteGroup::Store { last },
+        term: 0,
         ..mint.clone()
     };
     PeerRequest::Group(store).to_vec()

@@ -121,16 +121,29 @@ impl PeerRequest {
     #[must_use]
     pub const fn is_mint(&self) -> bool {
         match self {
-            Self::Key(inner) => match &inner.request {
-                ReplicaRequest::MintSibling(draft) => draft.intent.is_none(),
-                request => matches!(
-                    request,
-                    ReplicaRequest::Mint { .. } | ReplicaRequest::Extend(_)
-                ),
-            },
+            Self::Key(inner) => inner.is_mint(),
             Self::Group(inner) => matches!(inner.request, WriteGroup::Mint { .. }),
             Self::Range(_) | Self::Changes(_) | Self::StoreHint(_) | Self::Promise(_) => false,
         }
+    }
+
+    /// Returns the [term](KeyRequest::term) of the request, or 0 if it has none.
+    pub(crate) const fn term(&self) -> u64 {
+        match self {
+            Self::Key(inner) => inner.term,
+            Self::Group(inner) => inner.term,
+            Self::Range(_) | Self::Changes(_) | Self::StoreHint(_) | Self::Promise(_) => 0,
+        }
+    }
+
+    /// Gives a write the [term](KeyRequest::term) in which it was admitted.
+    pub(crate) fn in_term(mut self, term: u64) -> Self {
+        match &mut self {
+            Self::Key(inner) => inner.term = term,
+            Self::Group(inner) => inner.term = term,
+            Self::Range(_) | Self::Changes(_) | Self::StoreHint(_) | Self::Promise(_) => {}
+        }
+        self
     }
 
     /// Returns whether the request reads keys, and so has no effect.
@@ -182,6 +195,22 @@ pub struct KeyRequest {
     pub key: Bytes,
     /// The operation.
     pub request: ReplicaRequest,
+    /// The term of the namespace in which the coordinator has admitted a write that is to be minted or
+    /// held. It is 0 in all other requests. A term above 0 needs peer protocol 18.
+    pub term: u64,
+}
+
+impl KeyRequest {
+    /// See [`PeerRequest::is_mint`].
+    pub(super) const fn is_mint(&self) -> bool {
+        match &self.request {
+            ReplicaRequest::MintSibling(draft) => draft.intent.is_none(),
+            request => matches!(
+                request,
+                ReplicaRequest::Mint { .. } | ReplicaRequest::Extend(_)
+            ),
+        }
+    }
 }
 
 /// An operation on one key at a replica.
@@ -244,6 +273,8 @@ pub struct GroupRequest {
     pub writes: Arc<[(Bytes, Payload)]>,
     /// The operation.
     pub request: WriteGroup,
+    /// See [`KeyRequest::term`].
+    pub term: u64,
 }
 
 /// An operation on a group of writes at a replica.

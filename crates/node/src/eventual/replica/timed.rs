@@ -155,6 +155,7 @@ mod tests {
             namespace: NamespaceId::new(1),
             key: "k".into(),
             request: ReplicaRequest::Read,
+            term: 0,
         });
         let terms = RequestTerms::new(Duration::from_millis(300), 9);
         let single = TimedRequest {

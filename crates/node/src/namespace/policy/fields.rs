@@ -16,13 +16,14 @@ use super::row::{NewValue, PolicyField, policy_fields};
 use super::values::{
     ConflictPolicy, Creator, DefaultLevel, DurabilityName, Mode, Partitioning, routing_name,
 };
+use crate::namespace::StoredRole;
 use crate::namespace::quota::REQUESTS_PER_SECOND_MAX;
 
 /// The maximum time to live in seconds: 100 years of 365.25 days.
 pub const TTL_SECONDS_MAX: i64 = 3_155_760_000;
 
 pub(super) const HISTORY_SECONDS_DEFAULT: u64 = 300;
-pub(super) const HISTORY_SECONDS_MAX: u64 = 2_592_000;
+const HISTORY_SECONDS_MAX: u64 = 2_592_000;
 /// This many shards keep the cursor of a watch near 3 KB.
 pub(super) const SHARDS_MAX_DEFAULT: u32 = 256;
 pub(super) const SPLIT_BYTES_DEFAULT: u64 = 4 << 30;
@@ -31,7 +32,7 @@ const LEVEL: FieldKind = Choice(&["one", "quorum", "each-quorum", "all"]);
 const MAJORITY: &str = "a strong namespace always writes to a majority; omit this field";
 
 policy_fields! {
-    /// The consistency mode: `eventual` or `strong`. Fixed at creation.
+    /// The consistency mode: `eventual` or `strong`. Only `ringwood namespace set --mode` changes it.
     mode: Mode = Mode::Eventual, { kind: Choice(&["eventual", "strong"]) }
 
     /// The initial shards of a strong namespace: a power of two, up to the number of partitions.
@@ -45,7 +46,7 @@ policy_fields! {
     /// Whether the shards of a strong namespace split. It cannot be turned off.
     #[serde(skip_serializing_if = "is_default")]
     auto_split: bool = false, change(bool) {
-        kind: Switch, scope: Strong, feature: Some(Feature::Splits),
+        kind: Switch, scope: Strong,
     }
 
     /// How a strong namespace divides its keys: `hash` (the default) or `range`, which implies
@@ -78,7 +79,7 @@ policy_fields! {
     /// keeps none.
     #[serde(skip_serializing_if = "is_default")]
     keep_versions_seconds: Option<u64> = None, change(Option<u64>) {
-        kind: Seconds, scope: Strong, feature: Some(Feature::PastVersions),
+        kind: Seconds, scope: Strong,
         range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); clear it to keep no versions")),
     }
 
@@ -86,7 +87,7 @@ policy_fields! {
     /// no feed, and a strong one keeps its changes for `history_seconds`.
     #[serde(skip_serializing_if = "is_default")]
     keep_changes_seconds: Option<u64> = None, change(Option<u64>) {
-        kind: Seconds, feature: Some(Feature::ChangeReads),
+        kind: Seconds,
         range: Some((1..=31_536_000, "must be from 1 to 31536000 seconds (365 days); clear it to keep no changes")),
     }
 
@@ -129,14 +130,14 @@ policy_fields! {
     /// By default, they use a quorum.
     #[serde(skip_serializing_if = "is_default")]
     read_consistency: Option<DefaultLevel> = None, change(Option<DefaultLevel>) {
-        kind: LEVEL, access: Tenant, feature: Some(Feature::DefaultLevels),
+        kind: LEVEL, access: Tenant,
     }
 
     /// The consistency level of writes that specify none: `one`, `quorum`, `each-quorum` or `all`.
     /// By default, they use a quorum.
     #[serde(skip_serializing_if = "is_default")]
     write_consistency: Option<DefaultLevel> = None, change(Option<DefaultLevel>) {
-        kind: LEVEL, scope: Eventual(MAJORITY), access: Tenant, feature: Some(Feature::DefaultLevels),
+        kind: LEVEL, scope: Eventual(MAJORITY), access: Tenant,
     }
 
     /// Whether hints count towards the write quorum (sloppy quorum).
@@ -165,51 +166,59 @@ policy_fields! {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "is_default")]
     evict: bool = false, change(bool) {
-        kind: Switch, scope: Strong, feature: Some(Feature::ExtendedRedis),
+        kind: Switch, scope: Strong,
     }
 
     /// Whether eviction deletes only keys that have a time to live.
     #[serde(skip_serializing_if = "is_default")]
     evict_volatile: bool = false, change(bool) {
-        kind: Switch, scope: Strong, feature: Some(Feature::SharedEviction),
+        kind: Switch, scope: Strong,
     }
 
     /// Whether the namespace refuses to be dropped, flushed or overwritten by a restore.
     #[serde(skip_serializing_if = "is_default")]
-    protected: bool = false, change(bool) { kind: Switch, feature: Some(Feature::ProtectedNamespaces) }
+    protected: bool = false, change(bool) { kind: Switch }
 
     /// The Redis setting `notify-keyspace-events`, which `CONFIG SET` changes.
     #[serde(skip_serializing_if = "is_default")]
     keyspace_events: Option<String> = None, change(#[serde(skip)] Option<String>) {
-        kind: Text, scope: Strong, access: Reported, feature: Some(Feature::ExtendedRedis),
+        kind: Text, scope: Strong, access: Reported,
     }
 
     /// `redis` if the Redis listener created the namespace. A request can set it only when it creates a
     /// numbered Redis database, as an import does.
     #[serde(skip_serializing_if = "is_default")]
     created_by: Option<Creator> = None, {
-        kind: Text, access: Reported, feature: Some(Feature::Programs),
+        kind: Text, access: Reported,
     }
 
     /// Distinguishes the namespace from earlier ones with its name, for the Redis functions that are
     /// stored outside it. Unlike the namespace id, it survives a restore.
     #[serde(skip_serializing_if = "is_default")]
-    tenant: Option<u64> = None, { access: Hidden, feature: Some(Feature::FunctionsById) }
+    tenant: Option<u64> = None, { access: Hidden }
 
     /// Whether a client of etcd's protocol has used the namespace since it began to keep versions.
     #[serde(skip_serializing_if = "is_default")]
     serves_etcd: bool = false, change(#[serde(skip)] bool) {
-        kind: Switch, scope: Strong, access: Hidden, feature: Some(Feature::Etcd),
+        kind: Switch, scope: Strong, access: Hidden,
     }
 
     /// Each undrop raises this number, and with it the revisions in etcd's protocol. Release 0.18.0 adds
     /// that many generations to the revisions of the shard.
     #[serde(skip_serializing_if = "is_default")]
-    etcd_lift: u16 = 0, { kind: Count, scope: Strong, access: Hidden, feature: Some(Feature::Etcd) }
+    etcd_lift: u16 = 0, { kind: Count, scope: Strong, access: Hidden }
 
     /// Each undrop of a namespace with a change feed raises this number, which ends the feed's cursors.
     #[serde(skip_serializing_if = "is_default")]
-    undrops: u32 = 0, { kind: Count, access: Hidden, feature: Some(Feature::ChangeReads) }
+    undrops: u32 = 0, { kind: Count, access: Hidden }
+
+    /// Each change of `role` raises this number.
+    #[serde(skip_serializing_if = "is_default")]
+    term: u64 = 0, { kind: Count, access: Hidden, feature: Some(Feature::Standbys) }
+
+    /// Decides who may write the namespace.
+    #[serde(skip_serializing_if = "is_default")]
+    role: StoredRole = StoredRole::Primary, { access: Hidden, feature: Some(Feature::Standbys) }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

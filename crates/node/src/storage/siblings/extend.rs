@@ -64,6 +64,8 @@ impl PartitionStore {
         // INVARIANT serve-1: a coordinator in another epoch may write to the wrong set of replicas.
         check_epoch(epoch, guard.replica_state(partition))?;
         namespace.check_alive()?;
+        // INVARIANT fence-1: checked under the partition lock, which a confirmation of the term also takes.
+        namespace.check_latest_term()?;
         self.check_lag()?;
         if let Some(ticket) = guard.seen(partition).later_write(key.as_ref(), None) {
             return Ok(ExtendOutcome::RetryAfter(ticket));

@@ -103,6 +103,7 @@ pub(in crate::grpc) async fn lock(
         lease: LeaseId::new(request.lease_id),
         value: request.value,
         wait: Duration::from_millis(request.wait_ms.into()),
+        term: 0,
     };
     let context = call.waiting_context(lock.wait);
     let token = strong.lock(&context, lock).await?.get();

@@ -28,6 +28,14 @@ actions! {
     PUT "/v1/namespaces/{ns}" => update,
         "namespace_set" AdminWrite NamespaceSet, body: json::<PolicyChange>(),
         reply: json::<NamespaceReply>();
+    /// Create or find the copy that gives a namespace another mode
+    POST "/v1/namespaces/{ns}/mode" => prepare_mode,
+        "namespace_mode" AdminWrite NamespaceMode, body: json::<ModeBody>(),
+        reply: json::<ModeReply>();
+    /// Give the copy in another mode the name of its stopped source
+    POST "/v1/namespaces/{ns}/swap" => swap,
+        "namespace_swap" AdminWrite NamespaceSwap, body: json::<SwapBody>(),
+        reply: json::<NamespaceReply>();
     /// Drop a namespace and all its keys
     DELETE "/v1/namespaces/{ns}" => remove,
         "namespace_drop" AdminWrite NamespaceDrop, reply: json::<DropReply>(), query: "purge";
@@ -41,6 +49,17 @@ actions! {
     /// Delete the dropped namespaces that had this name
     DELETE "/v1/trash/{ns}" => purge,
         "namespace_purge" AdminWrite NamespacePurge, reply: json::<PurgeReply>(), query: "id";
+    /// Read the role and the term of a namespace
+    GET "/v1/namespaces/{ns}/role" => role,
+        "namespace_role_get" AdminRead NamespaceRoleGet, reply: json::<RoleReply>();
+    /// Make a namespace a standby or a primary, or stop its writes
+    PUT "/v1/namespaces/{ns}/role" => set_role,
+        "namespace_role_set" AdminWrite NamespaceRoleSet, body: json::<RoleBody>(),
+        reply: json::<RoleReply>();
+    /// Wait until no write of an earlier term can still be applied
+    POST "/v1/namespaces/{ns}/fence" => fence,
+        "namespace_fence" AdminWrite NamespaceFence, body: json::<FenceBody>(),
+        reply: json::<FenceReply>();
     /// Move the home of a strong namespace
     POST "/v1/namespaces/{ns}/home" => set_home,
         "namespace_home" AdminWrite NamespaceHome, body: json::<HomeBody>(),
@@ -111,6 +130,33 @@ async fn update(call: &mut Call<'_>) -> Result<FullResponse> {
     ))
 }
 
+async fn role(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let namespaces = call.app.service.namespaces();
+    Ok(json::ok(&namespaces.role(&call.context, &name).await?))
+}
+
+async fn set_role(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let namespaces = call.app.service.namespaces();
+    Ok(json::ok(
+        &namespaces.set_role(&call.context, &name, &body).await?,
+    ))
+}
+
+async fn fence(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let namespaces = call.app.service.namespaces();
+    Ok(json::ok(
+        &namespaces.fence(&call.context, &name, &body).await?,
+    ))
+}
+
 async fn set_home(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
@@ -139,6 +185,24 @@ async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
     Ok(json::ok(
         &namespaces.remove(&call.context, &name, purges).await?,
     ))
+}
+
+async fn prepare_mode(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let changes = call.app.admin.mode_changes();
+    Ok(json::ok(
+        &changes.prepare(&call.context, &name, &body).await?,
+    ))
+}
+
+async fn swap(call: &mut Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let changes = call.app.admin.mode_changes();
+    Ok(json::ok(&changes.swap(&call.context, &name, &body).await?))
 }
 
 async fn undrop(call: &mut Call<'_>) -> Result<FullResponse> {

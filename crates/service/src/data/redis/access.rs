@@ -47,6 +47,7 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | ReadOnly
         | ReadWrite
         | Reset
+        | Id::RingwoodTerm
         | Time
         | Unwatch => Operation::RedisSession,
         Id::SlowLog | Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen => Operation::RedisSession,

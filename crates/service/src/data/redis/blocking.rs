@@ -189,6 +189,7 @@ impl<'a> Blocked<'a> {
         if self.database.namespace.is_replaced() {
             self.follow_restore()?;
         }
+        self.follow_term(context)?;
         let has_expired = self.until.is_some_and(|until| until <= Instant::now());
         if !self.is_waiting() {
             return match self.first_attempt(context, memory).await {
@@ -215,6 +216,19 @@ impl<'a> Blocked<'a> {
             Some(error) if has_expired || !errors::is_temporary(error) => Err(error.clone()),
             _ => Ok(has_expired.then_some(Reply::NullArray)),
         }
+    }
+
+    /// Renews the handle after a change of the role, because the writes of an earlier term are refused.
+    fn follow_term(&mut self, context: &RequestContext<'_>) -> Result<()> {
+        let (backend, known) = (self.database.redis.backend, &self.database.namespace);
+        if let Ok(present) = backend.node.namespace(known.name())
+            && present.id() == known.id()
+            && present.policy().term != known.policy().term
+        {
+            let namespaces = crate::admin::Namespaces::new(backend);
+            self.database.namespace = namespaces.admit(context.caller, present)?;
+        }
+        Ok(())
     }
 
     /// Moves the wait to the namespace that a restore has put in the place of the command's namespace.

@@ -60,6 +60,8 @@ pub struct Connection<'a> {
     /// Identifies the connection in logs.
     request_id: Arc<str>,
     token_cache: TokenCache,
+    /// The argument of `RINGWOOD.TERM`.
+    term: Option<Arc<ringwood_api::json::TermId>>,
     watches: Watches,
     control: Arc<Control>,
     subscriptions: Box<pubsub::Subscriptions>,
@@ -108,6 +110,7 @@ impl<'a> Connection<'a> {
             local_address,
             request_id: format!("redis-{}", client.id()).into(),
             token_cache: TokenCache::default(),
+            term: None,
             control: redis.state.controls.register(client.id()),
             subscriptions: Box::default(),
             tracker: None,
@@ -484,6 +487,7 @@ impl<'a> Connection<'a> {
     fn caller_of(&self, principal: Principal) -> Caller {
         let mut caller = Caller::new(principal, Some(self.address), context::Protocol::Redis);
         caller.certificate = self.token_cache.certificate().cloned();
+        caller.term.clone_from(&self.term);
         caller
     }
 

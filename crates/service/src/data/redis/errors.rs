@@ -30,19 +30,26 @@ pub(super) fn to_reply(error: &ServiceError, writes: bool) -> ErrorReply {
         Outcome::Applied if writes => ("UNCONFIRMED", "applied"),
         Outcome::Unknown if writes => ("UNCONFIRMED", "outcome unknown"),
         _ if is_out_of_space(code) => ("OOM", "not applied"),
+        _ if code == Code::NamespaceIsStandby => ("READONLY", "not applied"),
+        _ if code == Code::NamespaceLoading => ("LOADING", "not applied"),
         _ if code.retryable() => ("TRYAGAIN", "not applied"),
         _ => ("ERR", "not applied"),
     };
     ErrorReply::new(format!("{prefix} {detail} ({}, {outcome})", code.as_str()))
 }
 
-/// Like [`to_reply`], but an outage has the prefix `LOADING`.
+/// Like [`to_reply`], but an outage or a switch has the prefix `LOADING`.
 pub(super) fn to_shedding_reply(error: &ServiceError, writes: bool) -> ErrorReply {
     use Code::{ClusterUndecided, DeadlineExceeded, InsufficientReplicas, NoLeader, Unavailable};
     let reply = to_reply(error, writes);
     match (error.code(), reply.text().strip_prefix("TRYAGAIN")) {
         (
-            ClusterUndecided | DeadlineExceeded | InsufficientReplicas | NoLeader | Unavailable,
+            ClusterUndecided
+            | DeadlineExceeded
+            | InsufficientReplicas
+            | NoLeader
+            | Unavailable
+            | Code::WritesStopped,
             Some(rest),
         ) => ErrorReply::new(format!("LOADING{rest}")),
         _ => reply,

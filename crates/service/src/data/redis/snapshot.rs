@@ -45,6 +45,7 @@ impl Snapshot {
         let libraries = scripts::library_sources(redis, context).await?;
         for namespace in redis.backend.node.namespace_admin().all() {
             if let Some(number) = session::Database::number_of(namespace.name()) {
+                namespace.check_readable()?;
                 if !namespace.policy().is_strong() {
                     return Err(unsupported(&namespace, "is eventual"));
                 }

@@ -54,8 +54,7 @@ impl Guarded<'_, Namespaces<'_>> {
                 Box::pin(self.first_use(context, name, found.ok())).await?
             }
         };
-        context.caller.set_namespace(namespace.id());
-        Ok(namespace)
+        namespaces.admit(context.caller, namespace)
     }
 
     /// Creates or marks a namespace, and logs that. Only a writer of all its keys marks an existing one.

@@ -136,6 +136,7 @@ impl Hosted {
             history: options.history,
             keep_versions_ms: options.keep_versions_ms,
             is_staged: options.is_staged,
+            term: options.term,
         };
         self.with(described.id, |group, now, out| {
             group.set_quota_reached(options.is_quota_reached);

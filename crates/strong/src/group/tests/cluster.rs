@@ -469,6 +469,7 @@ impl Cluster {
         if is_informed && mem::replace(&mut self.process_mut(node).version, version) != version {
             let config = Config {
                 is_staged: false,
+                term: 0,
                 me: self.nodes[node].member,
                 group: self.metadata.group(),
                 sharding: Sharding::new(PartitionCount::new(1).unwrap(), 0, Routing::WholeKey)

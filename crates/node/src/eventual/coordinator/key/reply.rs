@@ -294,6 +294,13 @@ impl Context {
             return dropped;
         }
         let failures: Vec<_> = failures.collect();
+        // Replicas also refuse the writes of an ended term.
+        if outcome == Outcome::NotApplied
+            && !matches!(why, QuorumFailure::Read(_))
+            && let Err(ended) = self.namespace.check_latest_term()
+        {
+            return ended;
+        }
         let is_sibling_limit =
             |(_, failure): &(NodeId, Failure)| *failure == Failure::TooManyVersions;
         if outcome == Outcome::NotApplied && failures.iter().any(is_sibling_limit) {

@@ -18,6 +18,9 @@ use crate::validate::check_stored_content_type;
 /// The minimum encoded size of a write in a group: key length, one key byte and the delete flag.
 const WRITE_LEN_MIN: usize = 6;
 
+/// The tag of a term, which precedes the tag of its request.
+const TERM_TAG: u8 = 210;
+
 impl RpcRequest for PeerRequest {
     type Answer = ReplyEnvelope;
     const KIND: Kind = Kind::Replica;
@@ -26,6 +29,10 @@ impl RpcRequest for PeerRequest {
 
 impl Encoded for PeerRequest {
     fn write(&self, to: &mut Writer) {
+        if let term @ 1.. = self.term() {
+            to.u8(TERM_TAG);
+            term.write(to);
+        }
         match self {
             Self::Key(request) => request.write(to),
             Self::Range(request) => {
@@ -63,6 +70,19 @@ impl Encoded for PeerRequest {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.u8()? {
+            TERM_TAG => {
+                let term = u64::read(from).filter(|&term| term > 0)?;
+                let request = Self::read_tagged(from.u8()?, from)?.in_term(term);
+                (request.term() == term).then_some(request)
+            }
+            tag => Self::read_tagged(tag, from),
+        }
+    }
+}
+
+impl PeerRequest {
+    fn read_tagged(tag: u8, from: &mut Reader<'_>) -> Option<Self> {
+        match tag {
             tag @ (1..=4 | 10 | 23 | 24 | 30 | 31 | 170) => {
                 KeyRequest::read(tag, from).map(Self::Key)
             }
@@ -140,6 +160,7 @@ impl KeyRequest {
     fn read(tag: u8, from: &mut Reader<'_>) -> Option<Self> {
         Some(Self {
             epoch: Epoch::read(from)?,
+            term: 0,
             namespace: NamespaceId::read(from)?,
             key: read_key(from)?,
             request: match tag {
@@ -211,6 +232,7 @@ impl GroupRequest {
         };
         Some(Self {
             epoch: Epoch::read(from)?,
+            term: 0,
             namespace: NamespaceId::read(from)?,
             partition: Encoded::read(from)?,
             writes: {

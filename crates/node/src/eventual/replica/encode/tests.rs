@@ -116,6 +116,7 @@ fn group_request() -> impl Strategy<Value = GroupRequest> {
             partition: PartitionId::new(partition),
             writes: writes.into(),
             request,
+            term: 0,
         }
     })
 }
@@ -179,6 +180,7 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
             namespace: NamespaceId::new(namespace),
             key: key.into(),
             request,
+            term: 0,
         }
     })
 }
@@ -343,6 +345,7 @@ fn replica_encode_1_keys_and_content_types_are_checked_against_their_limits() {
                 above: Hlc::from_bits(1),
                 limit: Hlc::from_bits(2),
             },
+            term: 0,
         })
     };
     let is_accepted = |sent: PeerRequest| PeerRequest::decode(&sent.to_vec()).is_ok();
@@ -363,6 +366,7 @@ fn encoding_matches_known_bytes() {
             record: Bytes::from_static(b"rec"),
             deadline: Some(5),
         },
+        term: 0,
     });
     assert_eq!(
         sent.to_vec(),

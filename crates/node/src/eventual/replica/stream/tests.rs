@@ -23,6 +23,7 @@ fn request(key: usize, request: ReplicaRequest) -> PeerRequest {
         namespace: NamespaceId::new(1),
         key: key.to_string().into(),
         request,
+        term: 0,
     })
 }
 

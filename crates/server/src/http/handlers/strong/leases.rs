@@ -128,6 +128,7 @@ async fn lock(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResp
         lease: options::lease_field("lease", &body.lease)?,
         value: decode_value(body.value.unwrap_or_default(), encoding)?,
         wait: Duration::from_millis(body.wait_ms),
+        term: 0,
     };
     // The box keeps the copies of this future out of the future of every request.
     let attempts = Box::pin(strong.lock(&call.context, request));

@@ -97,6 +97,24 @@ fn case(action: &str, lease: u64) -> Case {
                 vec![policy, (ADMINISTER, "", json!({"bytes_max": null}))],
             )
         }
+        "namespace_role_get" => (&[STRONG], vec![(SEE_NAMESPACE, "", none())]),
+        "namespace_role_set" => {
+            let body = json!({"expected": {"uid": "", "term": 0}, "role": {"state": "primary"}});
+            (&[STRONG], vec![(WRITE_NAMESPACE, "", body)])
+        }
+        "namespace_fence" => {
+            let body = json!({"expected": {"uid": "", "term": 0}});
+            (&[STRONG], vec![(WRITE_NAMESPACE, "", body)])
+        }
+        "namespace_mode" => {
+            let body = json!({"mode": "eventual", "dry_run": true});
+            (&[STRONG], vec![(ADMINISTER, "", body)])
+        }
+        "namespace_swap" => {
+            let term = json!({"uid": "0", "term": 0});
+            let body = json!({"source": term, "copy": term});
+            (&[STRONG], vec![(ADMINISTER, "", body)])
+        }
         "namespace_home" => {
             let body = |accept_loss| json!({"region": "us", "accept_loss": accept_loss});
             let requests = [false, true].map(|loss| (ADMINISTER, "", body(loss)));
@@ -131,6 +149,12 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
                 json!({"type": "list", "elements": [{"value": ""}]}),
             );
         }
+        "patch_apply" => {
+            let patch = json!({
+                "type": "string", "header": "AQAA", "rows_len": 0, "checksum": "0", "whole": false, "rows": [],
+            });
+            return (WRITE, "", json!({ "patch": patch }));
+        }
         "lease_grant" => return (WRITE, "", json!({"ttl": 60, "for_key": KEY})),
         "lock_acquire" => return (WRITE, "", json!({"lease": lease.to_string()})),
         "lock_release" => return (WRITE, "?token=1", Value::Null),
@@ -150,9 +174,10 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         }
         "backup_schedule" => return body(json!({"url": "invalid", "every": 60})),
         "token_create" => return body(json!({"name": "admin", "role": "admin"})),
-        "collection_get" | "lease_get" => READ,
+        "collection_get" | "patch_get" | "lease_get" => READ,
         "lease_keep_alive" | "lease_revoke" => WRITE,
-        "lease_list" => READ_NAMESPACE,
+        "position_put" => return (WRITE_NAMESPACE, "", json!({"state": "x"})),
+        "lease_list" | "position_get" => READ_NAMESPACE,
         "livez" | "readyz" | "syncz" => ANYONE,
         "openapi"
         | "welcome"

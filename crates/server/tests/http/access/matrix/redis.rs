@@ -85,7 +85,7 @@ const CASES: &[(Allowed, &str)] = &[
     (SEE_NAMESPACE, "select 0"),
     (
         ANY_TOKEN,
-        "unwatch; multi; exec; discard; client list; echo x; ping; readonly; readwrite; \
+        "unwatch; multi; exec; discard; client list; echo x; ping; readonly; readwrite; ringwood.term x; \
          role; wait 0 0; latency doctor; latency help; latency histogram; latency history command; \
          latency latest; sentinel get-master-addr-by-name m; sentinel master m; sentinel masters; \
          sentinel replicas m; sentinel sentinels m; sentinel slaves m; \

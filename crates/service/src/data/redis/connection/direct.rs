@@ -25,7 +25,7 @@ impl Connection<'_> {
             .batch
             .iter()
             .all(|command| command.spec().id == Id::Get);
-        if !are_gets || self.alone > 0 || self.redis.gate.has_audit_log() {
+        if !are_gets || self.alone > 0 || caller.term.is_some() || self.redis.gate.has_audit_log() {
             return 0;
         }
         let Ok(_permit) = self.admit(RequestKind::Data) else {
@@ -53,7 +53,9 @@ impl Connection<'_> {
         );
         let done = (backend.node).in_namespace(name, |one| {
             caller.set_namespace(one.id());
-            strong.read_values(one, keys, answer)
+            if !one.policy().is_loading() {
+                strong.read_values(one, keys, answer);
+            }
         });
         let hits = (self.batch.len() - left) as u64 - misses;
         self.redis

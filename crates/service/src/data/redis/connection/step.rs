@@ -89,6 +89,9 @@ impl<'a> Connection<'a> {
                 flow = Flow::Quit;
             }
         }
+        if id == Some(Id::Reset) {
+            self.term = None;
+        }
         if matches!(id, Some(Id::Auth | Id::Hello | Id::Reset)) {
             self.control.set_owner(&self.caller().principal);
         }
@@ -339,11 +342,22 @@ impl<'a> Connection<'a> {
             Id::Monitor => self.monitor(context.principal()),
             _ if is_discovery => discovery::answer(redis, command, self.local_address)?,
             _ if command.spec().group == Group::Scripting => {
+                // The functions of a standby are those of its source.
+                if spec.is_subcommand_of("function")
+                    && spec.writes()
+                    && let Ok(namespace) = redis.backend.node.namespace(selected.namespace())
+                {
+                    let namespaces = crate::admin::Namespaces::new(redis.backend);
+                    namespaces
+                        .admit(context.caller, namespace)?
+                        .check_writable()?;
+                }
                 let mut scripts = Scripts::open(redis, context, &self.session)?;
                 let reply = Box::pin(scripts.manage(command)).await?;
                 self.covered(reply)?
             }
             Id::Select => self.select(&args[0])?,
+            Id::RingwoodTerm => self.name_term(&args[0]),
             Id::FlushAll | Id::FlushDb if !flush::is_mode(args) => SYNTAX.into(),
             Id::FlushAll => flush::all(redis, context).await?,
             Id::FlushDb => flush::one(&database.await?, context).await?,
@@ -424,6 +438,14 @@ impl<'a> Connection<'a> {
             replies.push(reply.ok_or_else(ServiceError::unexpected_write_reply)?);
         }
         Ok(Reply::Array(replies))
+    }
+
+    fn name_term(&mut self, arg: &[u8]) -> Reply {
+        let Some(term) = crate::context::parse_term(arg) else {
+            return Reply::error("ERR the term must have the form UID.TERM");
+        };
+        self.term = Some(term.into());
+        Reply::OK
     }
 
     fn select(&mut self, arg: &[u8]) -> Result<Reply> {

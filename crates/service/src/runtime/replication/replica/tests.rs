@@ -117,6 +117,7 @@ fn on_key(request: ReplicaRequest) -> PeerRequest {
         namespace: NamespaceId::new(2),
         key: "key".into(),
         request,
+        term: 0,
     })
 }
 
