@@ -33,7 +33,10 @@ mod validate;
 mod verdict;
 
 pub use chunked::Chunked;
-pub use collection::{Collection, CollectionId, Kind};
+pub use collection::{
+    Collection, CollectionId, CollectionPatch, EventRows, Kind, RowChange, RowSummary, row_number,
+};
+pub(crate) use collection::{is_scratch_key, routed_key, row_hash, scratch_key};
 pub use condition::{Check, Comparison, Condition};
 pub use error::{Error, Limit};
 pub use event::{Change, DeleteCause, Event, Previous};

@@ -4,6 +4,8 @@
 //! A collection can be larger than any body, so it is read and written in parts. Each part names
 //! the position of its first element.
 
+pub(super) mod patch;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};

@@ -35,12 +35,27 @@ pub(super) struct Part {
     pub(super) body: CollectionBody,
     #[serde(skip)]
     key: Vec<u8>,
+    /// Whether readers see the old value of the key until the last part is stored.
+    #[serde(skip)]
+    is_atomic: bool,
 }
 
 impl Part {
     pub(super) fn new(key: Vec<u8>, body: CollectionBody) -> Self {
         let name = KeyText::from(&key[..]);
-        Self { name, body, key }
+        Self {
+            name,
+            body,
+            key,
+            is_atomic: false,
+        }
+    }
+
+    /// Makes this a part of a collection that replaces its key in one step, with the part that `is_last`.
+    pub(super) const fn atomic(mut self, is_last: bool) -> Self {
+        self.is_atomic = true;
+        self.body.more = !is_last;
+        self
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -90,15 +105,6 @@ impl Part {
                     let kind = piece.kind;
                     return Ok(Err(format!("this {kind} needs a strong namespace")));
                 }
-                // An older server rejects `expires_at` in an element as unknown.
-                Err(error)
-                    if (error.is(Code::JsonInvalid) || error.is(Code::UpgradeRequired))
-                        && piece.elements.iter().any(|one| one.expires_at.is_some()) =>
-                {
-                    return Ok(Err(
-                        "a TTL on a hash field needs Ringwood 0.17.0 on all nodes".to_owned(),
-                    ));
-                }
                 Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
                     let (kind, position) = (piece.kind, self.body.offset + start as u64);
                     return Ok(Err(format!(
@@ -123,7 +129,7 @@ impl Part {
                 // The earlier elements may have repeated each other, so their number is unknown.
                 false => offset.max(1),
             },
-            more: has_more && all_expire(&self.body.elements[range.clone()]),
+            more: has_more && (self.is_atomic || all_expire(&self.body.elements[range.clone()])),
             elements: self.body.elements[range].to_vec(),
             ..self.body
         }
@@ -139,14 +145,14 @@ impl Part {
         let idempotency_key = new_idempotency_key();
         retry.run(|| {
             let data = client.data_without_options();
-            let call = Data(&data).put_collection(&self.key, piece);
+            let call = Data(&data).put_collection(&self.key, piece, self.is_atomic);
             call.idempotency_key(&idempotency_key).wait()
         })
     }
 }
 
-/// Returns whether a hash with these fields could end before its next part. No other part announces
-/// that part, because releases before 0.17.0 reject `more`.
+/// Returns whether a hash with these fields could end before its next part. Only such a part needs
+/// to announce the next one.
 fn all_expire(elements: &[Element]) -> bool {
     elements.iter().all(|one| one.expires_at.is_some())
 }

@@ -6,7 +6,10 @@ mod files;
 mod interrupted;
 mod losses;
 mod mirror;
+mod patches;
 mod rdb;
+mod redis_standby;
+mod switch;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

@@ -7,8 +7,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
     CollectionBody, CollectionReply, CountBody, CounterReply, EntryReply, LeaseBody, LeaseReply,
-    LockBody, LockReply, PageReply, RevertBody, RevertReply, SetBody, SetReply, TxnBody, TxnReply,
-    VersionList, WriteReply,
+    LockBody, LockReply, PageReply, PatchBody, PatchPosition, PatchReply, RevertBody, RevertReply,
+    SetBody, SetReply, TxnBody, TxnReply, VersionList, WriteReply,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -78,9 +78,25 @@ calls! {
         .query("offset", offset.to_string())
         .query("limit", limit.to_string())
         .query_if("as_of", snapshot);
-    /// Writes a collection, or a part of one.
-    put_collection(key: &[u8], body: &CollectionBody) -> WriteReply
-        = Put("collections/").query("key64", URL_SAFE_NO_PAD.encode(key)).json(body);
+    /// Writes a collection, or a part of one. With `atomic`, only the last part changes the key.
+    put_collection(key: &[u8], body: &CollectionBody, atomic: bool) -> WriteReply
+        = Put("collections/")
+        .query("key64", URL_SAFE_NO_PAD.encode(key))
+        .query_if("atomic", atomic.then_some("true"))
+        .json(body);
+    /// Reads the state of a collection, without its rows.
+    patch_state(key: &[u8]) -> PatchReply
+        = Get("patches/").query("key64", URL_SAFE_NO_PAD.encode(key)).query("state_only", "true");
+    /// Reads one page of the rows of a collection, from the present state or from `snapshot`.
+    patch(key: &[u8], start: &PatchPosition, snapshot: Option<&str>) -> PatchReply
+        = Get("patches/")
+        .query("key64", URL_SAFE_NO_PAD.encode(key))
+        .query_if("since", start.since.as_ref())
+        .query_if("after", start.after.map(|row| row.to_string()))
+        .query_if("as_of", snapshot);
+    /// Applies a patch to a collection, or stores a piece of one.
+    apply_patch(key: &[u8], body: &PatchBody) -> WriteReply
+        = Post("patches/").query("key64", URL_SAFE_NO_PAD.encode(key)).json(body);
 }
 
 impl Data<'_> {

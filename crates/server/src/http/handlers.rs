@@ -21,6 +21,7 @@ mod load;
 mod meta;
 mod namespaces;
 mod node;
+mod positions;
 pub(crate) mod raw;
 mod replies;
 mod sets;
@@ -51,8 +52,10 @@ const MODULES: &[&[Row]] = &[
     counters::ROWS,
     sets::ROWS,
     changes::ROWS,
+    positions::ROWS,
     strong::txn::ROWS,
     strong::collections::ROWS,
+    strong::patches::ROWS,
     strong::watch::ROWS,
     strong::leases::ROWS,
     strong::past::ROWS,

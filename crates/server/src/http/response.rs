@@ -3,6 +3,7 @@
 pub(crate) mod entries;
 pub(crate) mod headers;
 pub(crate) mod json;
+pub(crate) mod patches;
 pub(crate) mod problem;
 pub(crate) mod records;
 

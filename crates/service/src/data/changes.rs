@@ -2,12 +2,13 @@
 //!
 //! Each mode has a function that reads one page after a position: `eventual` asks the replicas, and
 //! `strong` joins a scan and a watch. This module adds what they share: the long poll, the lag,
-//! and the `cursor` that carries the position. The service keeps nothing between two requests, so a
-//! consumer that stops reading uses no memory.
+//! and the `cursor` that carries the position and its `witness`. The service keeps nothing between two
+//! requests, so a consumer that stops reading uses no memory.
 
 mod cursor;
 mod eventual;
 mod strong;
+mod witness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,11 @@ use ringwood_api::error::Code;
 use ringwood_api::json::FeedPart;
 use ringwood_env::UnixMillis;
 use ringwood_node::{Entry, Namespace, NodeError, Scan};
-use ringwood_strong::model::{Record, Revision};
+use ringwood_strong::model::{EventRows, Record, Revision};
 use tokio::time::{Instant, sleep_until};
 
 use self::cursor::FeedCursor;
+use self::witness::Witness;
 use super::strong::Strong;
 use crate::admin::Namespaces;
 use crate::admission::{Reservation, Waiters};
@@ -47,6 +49,8 @@ pub struct ChangesRequest {
     pub part: FeedPart,
     /// How long to wait for an event.
     pub wait: Duration,
+    /// Whether the events of collections should have their changed rows.
+    pub wants_rows: bool,
 }
 
 impl ChangesRequest {
@@ -92,6 +96,9 @@ pub struct KeyChange {
     pub counter: Option<String>,
     /// The values.
     pub state: ChangedState,
+    /// If the request wants them: the rows that the write of a collection has changed. A key of the first
+    /// pass has none.
+    pub rows: Option<Box<EventRows>>,
 }
 
 /// The values of a key that has changed.
@@ -148,6 +155,23 @@ impl ChangeFeeds<'_> {
         };
         cursor.check_origin(namespace)?;
         check_window(namespace, cursor.age(node.now()))?;
+        let Some(witness) = cursor.witness.take() else {
+            return self.poll(context, &request, cursor, reserve).await;
+        };
+        witness.check(self.backend, context, namespace).await?;
+        let page = self.poll(context, &request, cursor, reserve).await;
+        page.map_err(|error| witness.explain(self.backend, namespace, error))
+    }
+
+    /// Reads after a valid `cursor` until there is an event or the wait has ended.
+    async fn poll(
+        self,
+        context: &RequestContext<'_>,
+        request: &ChangesRequest,
+        mut cursor: FeedCursor,
+        reserve: ReservePage<'_>,
+    ) -> Result<ChangePage> {
+        let node = &self.backend.node;
         let mut context = *context;
         let margin = LAST_READ_TIME.min(context.deadline.timeout() / 2);
         let latest = context.deadline.extended(request.wait).expires_at() - margin;
@@ -158,7 +182,7 @@ impl ChangeFeeds<'_> {
             if may_wait && cursor.is_caught_up {
                 context.deadline = context.deadline.extended(Duration::ZERO);
                 let awaited = self
-                    .wait(&context, &request, &mut cursor, wait_until)
+                    .wait(&context, request, &mut cursor, wait_until)
                     .await?;
                 may_wait = awaited.is_some();
                 events = awaited.unwrap_or_default();
@@ -166,6 +190,7 @@ impl ChangeFeeds<'_> {
             }
             let mut sized = request.clone();
             let reservation = reserve(&mut sized.page);
+            sized.page.limit = sized.page.limit.saturating_sub(events.len());
             let now = node.now();
             let page = self.read_once(&context, &sized, &cursor).await?;
             // The first read of an eventual namespace only finds the position from which to copy.
@@ -174,9 +199,11 @@ impl ChangeFeeds<'_> {
             events.extend(page.events);
             let continues = has_only_started || may_wait && page.is_caught_up;
             if !(continues && events.is_empty()) {
+                let witness = Witness::of_page(self.backend, &context, !events.is_empty());
+                cursor.witness = Some(witness.await?);
                 return Ok(ChangePage {
                     events,
-                    cursor: cursor.seal(secret)?,
+                    cursor: cursor.seal(node.identity().cursor_secret())?,
                     is_first_pass: page.is_first_pass,
                     is_caught_up: page.is_caught_up,
                     lag_ms: cursor.complete_at.map(|at| node.now().saturating_sub(at)),

@@ -8,7 +8,8 @@
 //! restores them. `writes` has the writes of one key, batches and
 //! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains
 //! a failed increment, `uploads` commits large values, and `queues` waits for a turn at keys.
-//! `flush` deletes all keys in steps, and `etcd` has the operations of etcd's protocol.
+//! `patches` copies collections for a mirror, `flush` deletes all keys in steps, and
+//! `etcd` has the operations of etcd's protocol.
 
 mod collections;
 mod etcd;
@@ -18,12 +19,12 @@ mod kinds;
 mod leases;
 mod past;
 mod past_time;
+mod patches;
 mod programs;
 mod queues;
 mod reads;
 mod revert;
 mod splits;
-mod stream_json;
 mod uploads;
 mod watches;
 mod writes;
@@ -43,16 +44,16 @@ use crate::runtime::Hub;
 pub use collections::{CollectionPage, CollectionPart, ElementEdit, ElementRange};
 pub use etcd::{Collected, EtcdWatches, ListPool, Lists, WatchMessage, WatchStart};
 pub(crate) use etcd::{EtcdState, EtcdStore, outcome_of};
-pub use kinds::collection_type;
+pub use kinds::{collection_type, stored_kind, type_of_kind};
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
 pub use past::{PastMoment, PastPage, Versions};
 pub use past_time::PastTime;
+pub use patches::{RowPosition, RowRange, RowsPage};
 pub use programs::{Ran, Watched};
 pub(crate) use queues::Place;
 pub use reads::{KeyState, ReadOptions};
 pub use revert::{REVERT_KEYS_MAX, Reversal, Revert, RevertStep};
-pub use stream_json::{record_from_json, record_to_json};
-pub(super) use watches::PROGRESS_WAIT;
+pub(super) use watches::{EVENTS_LEN, PROGRESS_WAIT};
 pub use watches::{Watch, WatchStep};
 pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
 

@@ -330,6 +330,7 @@ mod tests {
                 key: "k".into(),
                 change,
                 previous: Previous::Unknown,
+                rows: None,
             }],
             revision,
         );

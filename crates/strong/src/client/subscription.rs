@@ -95,7 +95,7 @@ impl Subscription {
     pub(crate) fn suits(layout: &Layout, request: &WatchRequest) -> bool {
         request.cursor.is_some()
             && !request.wait.is_zero()
-            && request.len_max != Event::KEYS_ONLY
+            && !Event::is_selector(request.len_max)
             && layout.only_shard_of(&request.range).is_none()
             && (!layout.sharding.is_ranged()
                 || layout.sharding.of_range(&request.range).len()

@@ -79,7 +79,10 @@ impl Watch {
             layout: layout.clone(),
             range: request.range,
             len_max: request.len_max,
-            share: request.len_max.div_ceil(count),
+            share: match request.len_max {
+                selector if Event::is_selector(selector) => selector,
+                len => len.div_ceil(count),
+            },
             wait_until: end_of_wait(now, wait, deadline),
             positions,
             unread: BTreeSet::new(),
@@ -160,7 +163,7 @@ impl Watch {
     /// again.
     fn accept(&mut self, shard: ShardId, events: Vec<Event>, through: Revision) {
         let len_max = match self.len_max {
-            Event::KEYS_ONLY => 8 * Event::KEYS_LEN_MAX,
+            selector if Event::is_selector(selector) => 8 * Event::KEYS_LEN_MAX,
             len => len as usize,
         };
         let is_full = !self.events.is_empty() && self.events_len >= len_max;

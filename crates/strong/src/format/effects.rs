@@ -14,6 +14,7 @@ use super::staged::{LOAD_PIECE, piece_key};
 use super::table::Table;
 use crate::model::{
     Change, CollectionId, DeleteCause, Event, KeyRange, Previous, Record, Revision, Usage,
+    is_scratch_key,
 };
 
 /// The format of a log entry.
@@ -90,7 +91,7 @@ impl Effect {
         match self {
             Self::Put { key, record } => {
                 let content_type = record.content_type.as_ref().map_or(0, String::len);
-                key.len() + record.value.len() + content_type + record.collection.map_or(64, |_| 89)
+                key.len() + record.value.len() + content_type + record.collection.map_or(64, |_| 97)
             }
             Self::Delete { key, .. } => key.len() + 6,
             Self::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
@@ -233,11 +234,13 @@ impl Effects {
                 // Only a revert needs the data of a flushed collection.
                 Some(Some(marker)) => Previous::Record(Box::new(marker.into_marker())),
             };
-            range.contains(&key).then_some(Event {
+            // INVARIANT scratch-2
+            (range.contains(&key) && !is_scratch_key(&key)).then_some(Event {
                 revision,
                 key,
                 change,
                 previous,
+                rows: None,
             })
         })
     }

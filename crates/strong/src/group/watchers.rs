@@ -14,7 +14,11 @@
 //!   as if the history had been compacted up to it.
 //! - An entry that changes a part of a string lacks the whole value. A waiting poll ends before that entry,
 //!   and the job of the next poll reconstructs the value.
+//!
+//! A poll that wants the changed rows of collections also leaves their entries to a job, so that other polls
+//! pay nothing for them.
 
+mod rows;
 mod strings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +48,8 @@ pub(super) struct Watchers {
     due: BTreeSet<(Time, RequestId)>,
     /// The last applied entry, while there are polls.
     applied: Revision,
+    /// The number of polls that want the rows of collections.
+    row_polls: usize,
 }
 
 #[derive(Debug)]
@@ -61,6 +67,7 @@ pub(super) struct Collector {
     range: KeyRange,
     len_max: usize,
     is_keys_only: bool,
+    wants_rows: bool,
     events: Vec<Event>,
     len: usize,
     /// The last revision that has been examined.
@@ -76,14 +83,16 @@ pub(super) struct Backlog(Collector);
 impl Collector {
     pub(super) const fn new(range: KeyRange, after: Revision, len_max: usize) -> Self {
         let is_keys_only = len_max == Event::KEYS_ONLY as usize;
+        let wants_rows = len_max == Event::WITH_ROWS as usize;
         Self {
             range,
-            len_max: if is_keys_only {
+            len_max: if is_keys_only || wants_rows {
                 Event::KEYS_LEN_MAX
             } else {
                 len_max
             },
             is_keys_only,
+            wants_rows,
             events: Vec::new(),
             len: 0,
             through: after,
@@ -134,14 +143,7 @@ impl Collector {
             if !self.is_full() {
                 let floor = log::revision(entry.index);
                 let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;
-                for mut event in events {
-                    if self.range.contains(&event.key) {
-                        if !self.is_keys_only {
-                            source.restore(&mut event)?;
-                        }
-                        self.add(&event);
-                    }
-                }
+                self.add_entry(entry, events, &source)?;
                 self.pass(floor);
                 self.needs_job = source.read_len.get() > SCAN_LEN_MAX;
             }
@@ -150,6 +152,38 @@ impl Collector {
             self.through = last;
         }
         Ok(Backlog(self))
+    }
+
+    /// Takes the matching `events` of `entry`, with the parts that a job must supply.
+    fn add_entry(
+        &mut self,
+        entry: &Entry,
+        mut events: Vec<Event>,
+        source: &strings::Source<'_>,
+    ) -> Result<(), Error> {
+        events.retain(|event| self.range.contains(&event.key));
+        let mut changed = rows::ChangedRows::default();
+        if self.wants_rows && events.iter().any(|event| self.is_incomplete(event)) {
+            changed = rows::ChangedRows::of(effects_of(entry)?);
+        }
+        for mut event in events {
+            if self.wants_rows {
+                let collection = rows::collection_with_rows(&event);
+                event.rows = collection.map(|one| Box::new(changed.take(one.id, &event)));
+            } else if !self.is_keys_only {
+                source.restore(&mut event)?;
+            }
+            self.add(&event);
+        }
+        Ok(())
+    }
+
+    /// Returns whether `event` lacks a part that only a job can supply.
+    fn is_incomplete(&self, event: &Event) -> bool {
+        if self.wants_rows {
+            return rows::collection_with_rows(event).is_some();
+        }
+        !self.is_keys_only && strings::missing_value(event).is_some()
     }
 
     const fn is_full(&self) -> bool {
@@ -161,9 +195,12 @@ impl Collector {
         self.needs_job || !self.events.is_empty()
     }
 
-    /// Takes no events from the entry of `event` on, if that event matches.
+    /// Takes no events from the entry of `event` on, if that event matches and is incomplete.
     fn stop_before(&mut self, event: &Event) {
-        if !self.is_keys_only && event.revision > self.through && self.range.contains(&event.key) {
+        if self.is_incomplete(event)
+            && event.revision > self.through
+            && self.range.contains(&event.key)
+        {
             self.pass(log::revision(log::index(event.revision).previous()));
             self.needs_job = true;
         }
@@ -279,10 +316,9 @@ impl Watchers {
             self.fail(|poll| poll.events.through < floor, &error, responses);
             return Ok(());
         };
-        for event in events
-            .iter()
-            .filter(|one| strings::missing_value(one).is_some())
-        {
+        let has_row_polls = self.row_polls > 0;
+        let may_need_job = |one: &&Event| has_row_polls || strings::missing_value(one).is_some();
+        for event in events.iter().filter(may_need_job) {
             for id in self.index.candidates(&event.key) {
                 if let Some(poll) = self.polls.get_mut(&id) {
                     poll.events.stop_before(event);
@@ -358,11 +394,13 @@ impl Watchers {
         if poll.backlog_end.is_none() {
             self.due.insert((poll.until, id));
         }
+        self.row_polls += usize::from(poll.events.wants_rows);
         self.polls.insert(id, poll);
     }
 
     fn remove(&mut self, id: RequestId) -> Option<Poll> {
         let poll = self.polls.remove(&id)?;
+        self.row_polls -= usize::from(poll.events.wants_rows);
         self.index.remove(&poll.events.range, id);
         self.due.remove(&(poll.until, id));
         Some(poll)

@@ -1,10 +1,18 @@
 //! Collections: keys whose data is spread over a head and any number of element rows.
 
+mod patch;
+mod scratch;
+
 use bytes::Bytes;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::id::Revision;
 use super::range::KeyRange;
+
+pub(crate) use patch::row_hash;
+pub use patch::{CollectionPatch, EventRows, RowChange, RowSummary, row_number};
+pub(crate) use scratch::{is_scratch_key, routed_key, scratch_key};
 
 /// The type of a key. The interpreter assigns the numbers from 1 to its types of collections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,10 +96,22 @@ pub struct Collection {
     pub id: CollectionId,
     /// The size of the element rows with their keys, in bytes. It is 0 only if there are none.
     pub elements_len: u64,
+    /// The [checksum](CollectionPatch) of the rows. It is absent if there are no rows, or if they were last
+    /// changed before all members had peer protocol 18.
+    pub checksum: Option<u64>,
 }
 
-encoded_fields!(Collection {
-    kind,
-    id,
-    elements_len
-});
+impl Collection {
+    /// Returns the checksum of the rows, if the head determines it.
+    #[must_use]
+    pub fn known_checksum(self) -> Option<u64> {
+        self.checksum
+            .or_else(|| (self.elements_len == 0).then_some(0))
+    }
+
+    /// Returns the odd number that stands for the rows of a collection without a checksum. `salt` differs
+    /// between namespaces.
+    pub(crate) fn assumed_checksum(self, salt: u32) -> u64 {
+        xxh3_64(&(salt, (self.id, self.elements_len)).to_vec()) | 1
+    }
+}

@@ -224,6 +224,7 @@ impl Record {
                 number: 0,
             },
             elements_len: self.size(),
+            checksum: None,
         };
         Self {
             collection: Some(collection),

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use ringwood_control::topology::{BOUNDARY_LEN_MAX, Boundary, Merge, ShardState, ShardTable, Span};
 use ringwood_types::{PartitionCount, Ring, Routing};
 
+use super::collection::routed_key;
 use super::id::{LeaseId, Revision, ShardId};
 use super::range::KeyRange;
 
@@ -173,7 +174,7 @@ impl Sharding {
     pub fn position(&self, key: &[u8]) -> u16 {
         let positions = PartitionCount::new(1 << u16::BITS).expect("a ring may have 2^16 slices");
         Ring::new(positions, self.seed)
-            .partition(key, self.routing)
+            .partition(routed_key(key), self.routing)
             .get()
     }
 
@@ -394,6 +395,7 @@ impl Sharding {
     /// routing group, and every prefix of them is a safe boundary.
     #[must_use]
     pub fn placement_key<'a>(&self, key: &'a [u8]) -> Cow<'a, [u8]> {
+        let key = routed_key(key);
         match self.routing {
             Routing::Before(separator) => match key.iter().position(|&byte| byte == separator) {
                 Some(at @ 1..) => key[..=at].into(),

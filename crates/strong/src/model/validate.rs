@@ -1,5 +1,6 @@
 //! The checks of the keys and ranges in conditions and operations.
 
+use super::collection::is_scratch_key;
 use super::error::{Error, Limit};
 use super::limits;
 use super::range::KeyRange;
@@ -7,6 +8,10 @@ use super::range::KeyRange;
 pub(crate) fn validate_key(key: &[u8]) -> Result<(), Error> {
     match key.len() {
         0 => Err(Error::invalid("a key must not be empty")),
+        // INVARIANT scratch-2
+        _ if is_scratch_key(key) => Err(Error::invalid(
+            "the last 16 bytes of the key are reserved for copies of collections",
+        )),
         1..=limits::KEY_LEN_MAX => Ok(()),
         _ => Err(Limit::KeyLen.into()),
     }

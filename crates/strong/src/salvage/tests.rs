@@ -409,6 +409,7 @@ fn rewrite_2_rows_that_depend_on_lost_rows_are_deleted_or_rebuilt() {
             kind: Kind(1),
             id: id(number),
             elements_len,
+            checksum: None,
         }),
         ..Record::default()
     };

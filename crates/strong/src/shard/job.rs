@@ -28,7 +28,8 @@ use super::split::{self, ChunkSearch, Inspection, Step};
 use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{
-    CollectionId, Error, Item, KeyRange, Page, PinnedRead, Record, Revision, RowPage, Scan, limits,
+    CollectionId, Error, Item, KeyRange, Page, PinnedRead, Record, Revision, RowPage, Scan,
+    is_scratch_key, limits,
 };
 use crate::program::Halt;
 
@@ -364,6 +365,8 @@ impl<'a> PageBuilder<'a> {
     /// Adds the next key, which is deleted if it has no record. Breaks if the key belongs to the next page.
     #[inline]
     fn push(&mut self, key: &[u8], record: Option<Record>) -> ControlFlow<()> {
+        // INVARIANT scratch-2
+        let record = record.filter(|_| !is_scratch_key(key));
         let size = record
             .as_ref()
             .map_or(0, |record| key.len() + record.value.len());

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::EventOp;
+use crate::json::Patch;
 use crate::json::encoding::Encoding;
 use crate::json::kv::EntryReply;
 
@@ -29,7 +30,8 @@ pub struct ChangesBody {
     /// Selects one of several disjoint parts of the keys. `2/4` is the second of four.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part: Option<String>,
-    /// The number of events at which the page ends. Defaults to 1,000. A strong namespace can exceed it.
+    /// The number of events at which the page ends. Defaults to 1,000. The events of one write
+    /// in a strong namespace stay together, and can exceed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
     /// How long to wait for an event if there is none, in milliseconds. The maximum is 60,000.
@@ -41,6 +43,10 @@ pub struct ChangesBody {
     /// The encoding of the values. A value that is not UTF-8 always has base64.
     #[serde(default)]
     pub encoding: Encoding,
+    /// In a strong namespace: whether the event of a collection should have a `patch`. A string that is
+    /// stored in chunks then appears as a collection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub patches: bool,
 }
 
 /// The start of a change feed.
@@ -89,6 +95,15 @@ pub struct ChangeEvent<T = String> {
     /// In a namespace of counters: the sum, in decimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counter: Option<String>,
+    /// With `patches`: the new state of a collection, and the rows that the write has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub patch: Option<Box<Patch>>,
+    /// Whether the collection of `patch` had another key before this write.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved: bool,
+    /// Instead of a `patch` that would be too large: the parameter `since` with which to read its rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub patch_since: Option<String>,
 }
 
 /// One of several disjoint parts into which consumers divide the keys of a change feed.

@@ -1,17 +1,16 @@
 //! [`Side`]: the source or the destination of a mirror.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use digest_io::IoWrapper;
 use ringwood_api::error::Code;
-use ringwood_api::json::{EntryReply, Policy};
-use ringwood_cli_core::client::{Client, Range, split_siblings};
+use ringwood_api::json::{ChangesBody, ChangesReply, EntryReply, NamespaceReply, Policy};
+use ringwood_cli_core::client::{Client, ClientError, Level, Options, Range, split_siblings};
 use ringwood_cli_core::retry::Retry;
-use ringwood_cli_core::ui::output::Format;
+use ringwood_cli_core::ui::output::{Format, printable};
+use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
 use ringwood_client::request::ValueStream;
 use sha2::{Digest as _, Sha256};
@@ -25,18 +24,16 @@ use crate::transfer::next_piece;
 
 /// The number of keys in the first page of a scan.
 const PAGE: usize = 500;
-const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keys of one namespace that have the mirror's prefix.
+#[derive(Clone)]
 pub(super) struct Side {
     pub(super) client: Client,
     pub(super) retry: Arc<Retry>,
     pub(super) policy: Policy,
-    /// The id of the cluster. A standalone node has none.
-    pub(super) cluster: Option<String>,
-    /// The uid of the namespace at the start of the run.
+    /// The uid of the namespace at the start of the run. A server of an earlier release sends none.
     pub(super) uid: Option<String>,
-    prefix: Option<Vec<u8>>,
+    prefix: Option<String>,
 }
 
 /// One value of a key, in a form that is equal in every namespace.
@@ -50,13 +47,26 @@ pub(super) struct Fingerprint {
 impl Side {
     pub(super) fn open(client: &Client, prefix: &str, retry: Arc<Retry>) -> Result<Self> {
         let namespace = retry.run(|| client.admin().namespace(client.namespace()).wait())?;
-        let identity = retry.run(|| client.identity(IDENTITY_TIMEOUT))?;
+        let policy = namespace.policy;
+        // INVARIANT mirror-1: the position must not pass a write that a read could miss or a power loss
+        // could undo, whatever the namespace's defaults are.
+        let mut options = client.options().clone();
+        options.is_synced = true;
+        let levels = [&policy.read_consistency, &policy.write_consistency];
+        if levels
+            .iter()
+            .any(|level| level.as_deref() == Some(Level::One.as_str()))
+        {
+            options.level.get_or_insert(Level::Quorum);
+        }
+        if policy.sloppy {
+            options.sloppy.get_or_insert(false);
+        }
         Ok(Self {
-            client: retry.run(|| client.reading_quorums())?,
-            policy: namespace.policy,
+            client: Client::new(options)?,
+            policy,
             uid: namespace.uid,
-            cluster: identity.and_then(|ids| Some(ids.split_once('/')?.0.to_owned())),
-            prefix: Some(prefix.into()).filter(|prefix: &Vec<u8>| !prefix.is_empty()),
+            prefix: Some(prefix.to_owned()).filter(|prefix| !prefix.is_empty()),
             retry,
         })
     }
@@ -65,16 +75,52 @@ impl Side {
         self.client.namespace()
     }
 
-    /// Returns the uid of the namespace that has this side's name now.
-    pub(super) fn fetch_uid(&self) -> Result<Option<String>> {
-        let describe = || self.client.admin().namespace(self.name()).wait();
-        Ok(self.retry.run(describe)?.uid.clone())
+    /// Returns a client that names no term.
+    pub(super) fn without_term(&self) -> Result<Client> {
+        Ok(Client::new(Options {
+            term: None,
+            ..self.client.options().clone()
+        })?)
     }
 
-    /// Returns the present policy, which may have changed since the start of the run.
-    pub(super) fn fetch_policy(&self) -> Result<Policy> {
+    /// Describes the namespace that has this side's name now.
+    pub(super) fn describe(&self) -> Result<NamespaceReply> {
         let describe = || self.client.admin().namespace(self.name()).wait();
-        Ok(self.retry.run(describe)?.policy.clone())
+        (self.retry.run(describe)).with_context(|| format!("cannot use {}", self.name()))
+    }
+
+    /// Returns whether another namespace has taken the name, as after a restore or a drop.
+    pub(super) fn is_replaced(&self) -> Result<bool> {
+        let present = self.describe()?.uid;
+        Ok(self.uid.is_some() && present.is_some() && self.uid != present)
+    }
+
+    /// Reads a page of the change feed, for the keys with the prefix.
+    pub(super) fn read_changes(&self, mut body: ChangesBody) -> Result<ChangesReply, ClientError> {
+        body.prefix.clone_from(&self.prefix);
+        self.retry.run(|| {
+            let data = self.client.data_without_options();
+            let request = data.request(Method::Post, "changes").idempotent();
+            request.json(&body).wait()?.json()
+        })
+    }
+
+    /// Reads the next event without its value. That shows whether the namespace has a change feed, and
+    /// whether it can continue `cursor`.
+    pub(super) fn peek_feed(&self, cursor: Option<String>) -> Result<ChangesReply, ClientError> {
+        let body = ChangesBody {
+            cursor,
+            limit: Some(1),
+            keys_only: true,
+            ..ChangesBody::default()
+        };
+        self.read_changes(body)
+    }
+
+    /// Returns the present entry of a key, as a scan shows it.
+    pub(super) fn read(&self, key: &[u8]) -> Result<Option<EntryReply>> {
+        let mut scan = Scan::new(Pages::new(&self.client, &self.retry, only(key), None));
+        Ok(scan.next_with_leased()?.and_then(|mut page| page.pop()))
     }
 
     pub(super) fn is_strong(&self) -> bool {
@@ -90,10 +136,10 @@ impl Side {
         self.policy.conflicts.starts_with("g-")
     }
 
-    /// Scans the keys after `last_key`, without those of leases.
+    /// Scans the keys after `last_key`.
     pub(super) fn scan(&self, keys_only: bool, last_key: Option<Vec<u8>>) -> Scan<'_> {
         let range = Range {
-            prefix: self.prefix.clone(),
+            prefix: self.prefix.clone().map(String::into_bytes),
             keys_only,
             page: PAGE,
             ..Range::default()
@@ -130,7 +176,6 @@ impl Side {
             });
         }
         all.sort();
-        all.dedup();
         Ok(all)
     }
 
@@ -150,7 +195,12 @@ impl Side {
 
     /// Writes the rest of a download to `out`. Returns `false` if the value is replaced meanwhile.
     pub(super) fn copy(&self, mut stream: ValueStream, out: &mut impl Write) -> Result<bool> {
-        let replaced = [Code::PreconditionFailed, Code::Siblings, Code::WrongType];
+        let replaced = [
+            Code::PreconditionFailed,
+            Code::Siblings,
+            Code::WrongType,
+            Code::KeyNotFound,
+        ];
         loop {
             match next_piece(&mut stream, &self.retry) {
                 Ok(Some(piece)) => out.write_all(&piece)?,
@@ -170,11 +220,8 @@ impl Side {
     ) -> Result<()> {
         let mut read = |snapshot| {
             let range = Range {
-                start: Some(key.to_vec()),
-                end: Some([key, &[0]].concat()),
                 snapshot,
-                page: 2,
-                ..Range::default()
+                ..only(key)
             };
             let mut scan = Scan::new(Pages::new(&self.client, &self.retry, range, None));
             if snapshot {
@@ -193,13 +240,13 @@ impl Side {
     }
 }
 
-/// Identifies the side in a journal. Only its address tells one standalone node from another.
-impl fmt::Display for Side {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.cluster {
-            Some(cluster) => write!(out, "{} in cluster {cluster}", self.name()),
-            None => write!(out, "{} at {}", self.name(), self.client.bases().join(",")),
-        }
+/// Returns the range of one key.
+fn only(key: &[u8]) -> Range {
+    Range {
+        start: Some(key.to_vec()),
+        end: Some([key, &[0]].concat()),
+        page: 2,
+        ..Range::default()
     }
 }
 
@@ -208,35 +255,37 @@ pub(super) struct Scan<'a> {
     pages: Pages<'a>,
     /// Only a scan of the past skips keys, so this stays empty.
     summary: Summary,
-    /// The number of keys with a lease that the scan has left out, and the first of them.
-    pub(super) leased: u64,
-    pub(super) first_leased: Option<Vec<u8>>,
 }
 
 impl<'a> Scan<'a> {
     fn new(pages: Pages<'a>) -> Self {
         let summary = Summary::start(Format::Json, "keys");
-        Self {
-            pages,
-            summary,
-            leased: 0,
-            first_leased: None,
-        }
+        Self { pages, summary }
+    }
+
+    /// Returns the next non-empty page, or `None` at the end.
+    pub(super) fn next_with_leased(&mut self) -> Result<Option<Vec<EntryReply>>> {
+        self.pages.next(&mut self.summary)
     }
 
     /// Returns the next non-empty page without the keys of leases, or `None` at the end.
     pub(super) fn next_page(&mut self) -> Result<Option<Vec<EntryReply>>> {
-        while let Some(mut page) = self.pages.next(&mut self.summary)? {
-            for entry in page.extract_if(.., |entry| entry.lease.is_some()) {
-                self.leased += 1;
-                self.first_leased.get_or_insert(key_of(&entry)?);
-            }
+        while let Some(mut page) = self.next_with_leased()? {
+            page.retain(|entry| entry.lease.is_none());
             if !page.is_empty() {
                 return Ok(Some(page));
             }
         }
         Ok(None)
     }
+}
+
+/// Returns the error for a `key` that the destination refuses.
+pub(super) fn refused(key: &[u8], why: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "the destination refuses the key {}: {why}; correct that, and the same command resumes",
+        printable(key)
+    )
 }
 
 /// Decodes the key of an entry that a server has sent.

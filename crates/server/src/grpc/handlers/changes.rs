@@ -19,6 +19,7 @@ pub(in crate::grpc) async fn read(
 ) -> Result<pb::ReadChangesResponse> {
     let namespace = call.namespace(&request.namespace)?;
     let request = ChangesRequest {
+        wants_rows: false,
         page: Scan {
             prefix: Some(request.prefix).filter(|prefix| !prefix.is_empty()),
             limit: options::page_size(request.page_size, call.app.service.page_entries_max()),

@@ -18,7 +18,7 @@ use crate::http::reservations::reserve_page;
 use crate::http::response::entries::{self, ENTRY_OVERHEAD};
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::Result;
-use crate::http::response::{FullResponse, records};
+use crate::http::response::{FullResponse, patches, records};
 use crate::http::transport::hangup::ends_with_client;
 
 actions! {
@@ -36,6 +36,7 @@ async fn read(call: &mut Call<'_>) -> Result<FullResponse> {
     let body: ChangesBody = call.arguments().await?;
     let (app, caller) = (call.app, call.context.caller);
     let default_limit = DEFAULT_LIMIT.min(app.service.page_entries_max());
+    let wants_rows = body.patches && !body.keys_only;
     let request = ChangesRequest {
         page: Scan {
             prefix: decode_optional_key(
@@ -51,6 +52,7 @@ async fn read(call: &mut Call<'_>) -> Result<FullResponse> {
         from_all: body.from == ChangesFrom::All,
         part: ChangesRequest::parse_part(body.part.as_deref())?,
         wait: Duration::from_millis(body.wait_ms),
+        wants_rows,
     };
     let reserve = |page: &mut Scan| reserve_page(app, caller, page);
     let page = call
@@ -63,13 +65,17 @@ async fn read(call: &mut Call<'_>) -> Result<FullResponse> {
     let encoding = (!body.keys_only).then_some(body.encoding);
     let events = page.events.into_iter();
     let reply = ChangesReply {
-        events: Vec::from_iter(events.map(|change| describe(change, encoding, page.now))),
+        events: Vec::from_iter(
+            events.map(|change| describe(change, encoding, wants_rows, page.now)),
+        ),
         cursor: page.cursor,
         first_pass: page.is_first_pass,
         caught_up: page.is_caught_up,
         lag_ms: page.lag_ms,
     };
-    let lens = reply.events.iter().map(|one| entries::json_len(&one.entry));
+    let lens = reply.events.iter().map(|one| {
+        entries::json_len(&one.entry) + one.patch.as_deref().map_or(0, patches::json_len)
+    });
     let len = ENTRY_OVERHEAD + reply.cursor.len() + lens.sum::<usize>();
     let encode = move || json::respond(StatusCode::OK, &reply, len);
     let mut response = app.service.encode_response(&namespace, len, encode).await?;
@@ -83,12 +89,19 @@ async fn read(call: &mut Call<'_>) -> Result<FullResponse> {
 fn describe(
     change: KeyChange,
     encoding: Option<Encoding>,
+    wants_patch: bool,
     now: UnixMillis,
 ) -> ChangeEvent<LazyText> {
     let key = &change.key;
     let op = match change.state {
         ChangedState::Deleted(_) => EventOp::Delete,
         _ => EventOp::Put,
+    };
+    let head = match &change.state {
+        ChangedState::Strong(record) if wants_patch && record.collection.is_some() => {
+            Some(record.clone())
+        }
+        _ => None,
     };
     let entry = match (change.state, encoding) {
         (ChangedState::Deleted(revision), _) => EntryReply {
@@ -103,10 +116,17 @@ fn describe(
             records::versioned(records::entry(key, record, encoding, now))
         }
     };
-    ChangeEvent {
+    let mut event = ChangeEvent {
         op,
         entry,
         element: change.element,
         counter: change.counter,
+        patch: None,
+        moved: false,
+        patch_since: None,
+    };
+    if let Some(head) = head {
+        patches::add_to_event(&mut event, &head, change.rows.map(|rows| *rows));
     }
+    event
 }

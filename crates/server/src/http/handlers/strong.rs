@@ -1,9 +1,10 @@
 //! Handlers for the routes that only strong namespaces have: transactions, watches, leases, locks,
-//! collections, past versions and the import from etcd.
+//! collections and their patches, past versions and the import from etcd.
 
 pub(super) mod collections;
 pub(super) mod etcd_import;
 pub(super) mod leases;
 pub(super) mod past;
+pub(super) mod patches;
 pub(crate) mod txn;
 pub(super) mod watch;

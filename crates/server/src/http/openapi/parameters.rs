@@ -27,7 +27,7 @@ fn path_segment(name: &str) -> (Type, &'static str) {
         "ns" => "The namespace",
         "key" => "The key: the rest of the path, percent-encoded",
         "id" => "The id of the lease",
-        "name" => "The name of the token or region",
+        "name" => "The name of the token, region or position",
         _ => unreachable!("the path segment {name} has no description"),
     };
     (Type::String, about)
@@ -95,6 +95,16 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
             "Mark the first line that completes all earlier writes",
         ),
         "offset" => (Integer, "The position of the first element, from 0"),
+        "atomic" => (
+            Boolean,
+            "Hide the parts until the one without `more` replaces the key",
+        ),
+        "since" => (
+            String,
+            "Read only the rows that have changed after this revision. It needs `as_of`",
+        ),
+        "after" => (Integer, "The last row that earlier pages have covered"),
+        "state_only" => (Boolean, "Omit the rows"),
         "as_of" => (
             String,
             "Read from the snapshot of the scan that returned this watch cursor",

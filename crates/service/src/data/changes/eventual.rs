@@ -121,6 +121,7 @@ fn describe(changed: PageEntry, conflicts: ConflictPolicy, keys_only: bool) -> O
         Some(newest) => ChangedState::Eventual([newest].into_iter().chain(siblings).collect()),
     };
     Some(KeyChange {
+        rows: None,
         key,
         element,
         counter,

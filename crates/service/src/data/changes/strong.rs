@@ -9,19 +9,21 @@
 //! # Invariants
 //! - `change-feed-1`: after a page, the consumer has every covered key in its state at the page's watch cursor.
 
-use std::collections::BTreeMap;
+mod collected;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_control::topology::Feature;
 use ringwood_node::Scan;
-use ringwood_strong::client::{ScanPage, WatchCursor};
-use ringwood_strong::model::{Change, Event, KeyRange, ReadMode, Record};
+use ringwood_strong::client::{ScanPage, WatchCursor, WatchPage, WatchRequest};
+use ringwood_strong::model::{Event, KeyRange, ReadMode};
 use ringwood_wire::{Encoded, encoded_fields};
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::{ChangedState, ChangesRequest, KeyChange, ModePage, not_kept, start_again};
+use self::collected::Collected;
+use super::{ChangesRequest, KeyChange, ModePage, not_kept, start_again};
 use crate::context::RequestContext;
 use crate::data::strong::{PROGRESS_WAIT, ReadOptions, Strong};
 use crate::error::{Result, ServiceError};
@@ -33,18 +35,6 @@ struct Position {
 }
 
 encoded_fields!(Position { watch, unscanned });
-
-/// The events of one page, while the watch advances.
-struct Collected<'a> {
-    request: &'a ChangesRequest,
-    /// The changes of keys that earlier pages have covered.
-    events: Vec<KeyChange>,
-    /// The keys that this page has scanned, and their latest known records.
-    scanned_range: Option<KeyRange>,
-    scanned: BTreeMap<Bytes, Record>,
-    /// The size of the keys and values that the watch has added.
-    len: usize,
-}
 
 impl Strong<'_> {
     /// Reads the page after `position`, or the first page.
@@ -68,14 +58,11 @@ impl Strong<'_> {
         wait: Duration,
     ) -> Result<(Bytes, Option<Vec<KeyChange>>)> {
         let mut position = Position::of(position)?;
-        let step = self.events(context, range_of(request), Some(position.watch), wait);
+        let mut page = Collected::new(request, self.page_len(request));
+        let step = self.next_step(context, request, (&position, &page), wait);
         let step = step.await.map_err(|error| self.feed_error(error))?;
-        position.watch = step.cursor;
         let has_events = !step.events.is_empty();
-        let mut page = Collected::new(request);
-        for event in step.events {
-            page.add(event, None);
-        }
+        position.watch = page.add_step(step, &self.node().strong_layout(self.namespace()), None);
         Ok((position.to_vec().into(), has_events.then_some(page.events)))
     }
 
@@ -97,26 +84,28 @@ impl Strong<'_> {
                 unscanned: request.from_all.then(Bytes::new),
             },
         };
-        let mut page = Collected::new(request);
+        // In the first pass, the scan has one half of the page's bytes and the watch has the other.
+        let shares = if position.unscanned.is_some() { 2 } else { 1 };
+        let len_max = self.page_len(request).div_ceil(shares);
+        let mut page = Collected::new(request, len_max);
         let mut is_caught_up = false;
         if let Some(start) = position.unscanned.clone() {
-            let scan = self.scan_from(context, request, start).await?;
+            let scan = self.scan_from(context, request, start, len_max).await?;
             let covered = scan.token.range().clone();
             let unscanned = scan.cursor.and(covered.end.clone());
             page.scanned_range = Some(covered);
             page.scanned = (scan.items.into_iter().map(|item| (item.key, item.record))).collect();
             // INVARIANT change-feed-1: if the watch falls short of the scan, the next page repeats the scan.
             if self
-                .advance(context, &mut position, &scan.watch, &mut page)
+                .advance(context, request, &mut position, &scan.watch, &mut page)
                 .await?
             {
-                position.unscanned = unscanned;
-                page.deliver_scanned();
+                position.unscanned = page.deliver_scanned().or(unscanned);
             }
         } else {
             let target = present().await?;
             is_caught_up = self
-                .advance(context, &mut position, &target, &mut page)
+                .advance(context, request, &mut position, &target, &mut page)
                 .await?;
         }
         Ok(ModePage {
@@ -128,16 +117,16 @@ impl Strong<'_> {
         })
     }
 
-    /// Scans with half of the page's bytes. The other half is for the events of the watch.
     async fn scan_from(
         self,
         context: &RequestContext<'_>,
         request: &ChangesRequest,
         start: Bytes,
+        len_max: usize,
     ) -> Result<ScanPage> {
         let scan = Scan {
             start: Some(start),
-            len_max: Some(self.half_page_len(request)),
+            len_max: Some(len_max),
             ..request.page.clone()
         };
         let options = ReadOptions {
@@ -152,21 +141,16 @@ impl Strong<'_> {
     async fn advance(
         self,
         context: &RequestContext<'_>,
+        request: &ChangesRequest,
         position: &mut Position,
         target: &WatchCursor,
         page: &mut Collected<'_>,
     ) -> Result<bool> {
-        let request = page.request;
         let now = Instant::now();
         let stop_at = now + context.deadline.expires_at().saturating_duration_since(now) / 2;
         let mut wait = Duration::ZERO;
         loop {
-            let step = self.events(
-                context,
-                range_of(request),
-                Some(position.watch.clone()),
-                wait,
-            );
+            let step = self.next_step(context, request, (position, page), wait);
             let step = step.await?;
             // Without progress, the replica that responds is behind its leader.
             wait = if step.cursor == position.watch {
@@ -174,27 +158,41 @@ impl Strong<'_> {
             } else {
                 Duration::ZERO
             };
-            position.watch = step.cursor;
-            for event in step.events {
-                page.add(event, position.unscanned.as_ref());
-            }
-            if position
-                .watch
-                .has_reached(target, &self.node().strong_layout(self.namespace()))
-            {
+            let layout = self.node().strong_layout(self.namespace());
+            position.watch = page.add_step(step, &layout, position.unscanned.as_ref());
+            if position.watch.has_reached(target, &layout) {
                 return Ok(true);
             }
-            let is_full =
-                page.events.len() >= request.page.limit || page.len >= self.half_page_len(request);
-            if is_full || Instant::now() >= stop_at {
+            if page.is_full() || Instant::now() >= stop_at {
                 return Ok(false);
             }
         }
     }
 
-    fn half_page_len(self, request: &ChangesRequest) -> usize {
+    async fn next_step(
+        self,
+        context: &RequestContext<'_>,
+        request: &ChangesRequest,
+        (position, page): (&Position, &Collected<'_>),
+        wait: Duration,
+    ) -> Result<WatchPage> {
+        let has_rows = request.wants_rows && self.node().supports(Feature::CollectionPatches);
+        let step = WatchRequest {
+            range: range_of(request),
+            cursor: Some(position.watch.clone()),
+            len_max: if has_rows {
+                Event::WITH_ROWS
+            } else {
+                page.step_len()
+            },
+            wait,
+        };
+        self.watch_step(context, step).await
+    }
+
+    fn page_len(self, request: &ChangesRequest) -> usize {
         let len_max = request.page.len_max.unwrap_or(usize::MAX);
-        len_max.min(self.node().page_len_max()).div_ceil(2)
+        len_max.min(self.node().page_len_max()).max(1)
     }
 
     /// Gives the errors of a watch the codes of the change feed.
@@ -219,64 +217,6 @@ impl Position {
     /// Decodes the position of a cursor that this cluster has issued.
     fn of(bytes: &[u8]) -> Result<Self> {
         Self::decode(bytes).map_err(|_| ServiceError::unexpected_reply())
-    }
-}
-
-impl<'a> Collected<'a> {
-    const fn new(request: &'a ChangesRequest) -> Self {
-        Self {
-            request,
-            events: Vec::new(),
-            scanned_range: None,
-            scanned: BTreeMap::new(),
-            len: 0,
-        }
-    }
-
-    fn add(&mut self, event: Event, unscanned: Option<&Bytes>) {
-        if unscanned.is_none_or(|unscanned| event.key < *unscanned) {
-            let len = event.size();
-            let state = match event.change {
-                Change::Put { record } => ChangedState::Strong(record),
-                Change::Delete { .. } => ChangedState::Deleted(event.revision),
-            };
-            if self.deliver(event.key, state) {
-                self.len += len;
-            }
-        } else if (self.scanned_range.as_ref()).is_some_and(|range| range.contains(&event.key)) {
-            self.len += event.size();
-            match event.change {
-                Change::Put { record } => self.scanned.insert(event.key, record),
-                Change::Delete { .. } => self.scanned.remove(&event.key),
-            };
-        }
-    }
-
-    fn deliver_scanned(&mut self) {
-        for (key, record) in std::mem::take(&mut self.scanned) {
-            self.deliver(key, ChangedState::Strong(record));
-        }
-    }
-
-    /// Adds an event to the page, and returns `true`, if its key is in the consumer's part. Shards split and
-    /// merge, so only the key can decide that.
-    fn deliver(&mut self, key: Bytes, mut state: ChangedState) -> bool {
-        let part = self.request.part;
-        if xxh3_64(&key) % u64::from(part.count()) + 1 != u64::from(part.number()) {
-            return false;
-        }
-        if let ChangedState::Strong(record) = &mut state
-            && self.request.page.keys_only
-        {
-            record.value = Bytes::new();
-        }
-        self.events.push(KeyChange {
-            key,
-            element: None,
-            counter: None,
-            state,
-        });
-        true
     }
 }
 

@@ -11,10 +11,16 @@ use crate::error::{Result, ServiceError};
 /// is its stored head, which clients must not see.
 #[must_use]
 pub fn collection_type(record: &Record) -> Option<CollectionType> {
-    if record.is_chunked() {
+    type_of_kind(record.kind())
+}
+
+/// Returns the type of the collection whose head stores `kind`.
+#[must_use]
+pub fn type_of_kind(kind: Kind) -> Option<CollectionType> {
+    if kind == Kind::CHUNKED {
         return Some(CollectionType::String);
     }
-    Shape::of(record.kind()).map(|shape| match shape {
+    Shape::of(kind).map(|shape| match shape {
         Shape::Hash => CollectionType::Hash,
         Shape::Set => CollectionType::Set,
         Shape::List => CollectionType::List,
@@ -23,7 +29,9 @@ pub fn collection_type(record: &Record) -> Option<CollectionType> {
     })
 }
 
-pub(super) const fn stored_kind(kind: CollectionType) -> Kind {
+/// Returns the number that the head of such a collection stores.
+#[must_use]
+pub const fn stored_kind(kind: CollectionType) -> Kind {
     let shape = match kind {
         CollectionType::Hash => Shape::Hash,
         CollectionType::Set => Shape::Set,

@@ -15,7 +15,7 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
 /// The size of the keys and values, in bytes, after which a step of a watch ends.
-const EVENTS_LEN: u32 = 256 << 10;
+pub(in crate::data) const EVENTS_LEN: u32 = 256 << 10;
 /// The longest wait of a step while a report of progress is pending.
 pub(in crate::data) const PROGRESS_WAIT: Duration = Duration::from_millis(20);
 
@@ -146,16 +146,27 @@ impl Strong<'_> {
         cursor: Option<WatchCursor>,
         wait: Duration,
     ) -> Result<WatchPage> {
-        self.require_history()?;
-        let request = Request::Watch(WatchRequest {
+        let request = WatchRequest {
             range,
             cursor,
             len_max: EVENTS_LEN,
             wait,
-        });
-        let deadline = context.deadline.extended(wait);
-        let events = self.call(request, &deadline);
+        };
+        self.watch_step(context, request).await
+    }
+
+    /// Like [`Self::events`], with any size of the step.
+    pub(in crate::data) async fn watch_step(
+        self,
+        context: &RequestContext<'_>,
+        request: WatchRequest,
+    ) -> Result<WatchPage> {
+        self.require_history()?;
+        let deadline = context.deadline.extended(request.wait);
+        let has_rows = request.len_max == Event::WITH_ROWS;
+        let events = self.call(Request::Watch(request), &deadline);
         match self.waiters.unless_stopping(events).await?? {
+            Response::Events(page) if has_rows => Ok(page),
             Response::Events(page) => require_values(&page).map(|()| page),
             _ => Err(ServiceError::unexpected_reply()),
         }

@@ -31,6 +31,7 @@ fn event(key: &'static str, revision: u64, len: usize) -> Event {
         key: key.into(),
         change: Change::Put { record },
         previous: crate::model::Previous::Unknown,
+        rows: None,
     }
 }
 

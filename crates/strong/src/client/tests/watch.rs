@@ -26,6 +26,7 @@ fn events(revisions: &[u64]) -> Vec<Event> {
         revision: Revision::new(revision),
         key: "key".into(),
         previous: crate::model::Previous::Unknown,
+        rows: None,
         change: Change::Delete {
             cause: DeleteCause::Requested,
         },

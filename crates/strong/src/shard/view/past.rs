@@ -25,7 +25,7 @@ use ringwood_lsm::{Iter, Snapshot};
 
 use super::{Extent, Found, Frozen, View, malformed};
 use crate::format::{ChangeKey, ChangeRow, Slot, Table, Window};
-use crate::model::{Error, KeyRange, Kind, Record, Revision, Scan};
+use crate::model::{Error, KeyRange, Kind, Record, Revision, Scan, is_scratch_key};
 use crate::program::{Halt, ROW_WORK};
 
 /// A cursor steps over this many rows before it seeks.
@@ -71,6 +71,11 @@ impl View<'_> {
         reverse: bool,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Halt> {
+        // INVARIANT scratch-2
+        let visit = &mut |key: &[u8], seen: Seen<'_>| {
+            let is_hidden = is_scratch_key(key);
+            visit(key, if is_hidden { Seen::Absent } else { seen })
+        };
         let mut changes = Changes::open(self, at.filter(|_| !range.is_empty()), range, reverse)?;
         let mut flow = ControlFlow::Continue(());
         self.visit_rows(Table::Keys, range, reverse, 0, |key, found| {

@@ -7,11 +7,9 @@ use ringwood_api::json::{
 };
 use ringwood_node::Scan;
 use ringwood_redis::collection::Element;
-use ringwood_redis::collection::stream::Record;
+use ringwood_redis::collection::stream::{Record, record_from_json, record_to_json};
 use ringwood_service::ServiceError;
-use ringwood_service::data::{
-    CollectionPart, ElementEdit, ElementRange, record_from_json, record_to_json,
-};
+use ringwood_service::data::{CollectionPart, ElementEdit, ElementRange};
 use ringwood_service::operations::GuardedStrong;
 
 use crate::http::handlers::call::Call;
@@ -31,7 +29,7 @@ actions! {
     /// Store a part of a collection
     PUT "/v1/namespaces/{ns}/collections/{key}" => strong(put),
         "collection_put" Write CollectionPut, body: json::<CollectionBody>(),
-        reply: json::<WriteReply>(), query: "key64 durability", headers: "Idempotency-Key",
+        reply: json::<WriteReply>(), query: "key64 durability atomic", headers: "Idempotency-Key",
         reply_headers: STRONG_WRITE_REPLY;
     /// Add, replace or remove one element of a collection
     POST "/v1/namespaces/{ns}/collections/{key}" => strong(edit),
@@ -80,6 +78,7 @@ async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
 async fn put(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let write = call.strong_write()?;
+    let is_atomic = call.query.take_flag("atomic")?;
     call.query.finish()?;
     // `received` keeps its memory reservation until the write is done.
     let received = call.read_elements().await?;
@@ -93,7 +92,7 @@ async fn put(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
         expires_at: body.expires_at,
         has_more: body.more,
     };
-    let done = (strong.put_elements(&call.context, key.clone(), part, write)).await?;
+    let done = (strong.put_elements(&call.context, key.clone(), part, is_atomic, write)).await?;
     let reply = records::written(&key, &done.result, done.revision);
     Ok(records::with_write_headers(json::ok(&reply), &done))
 }
