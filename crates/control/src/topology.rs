@@ -75,7 +75,7 @@ pub use command::{
 pub use dedup::REMEMBERED_MAX;
 pub use doubt::{Doubt, KeyRange};
 pub use encode::Unreadable;
-pub use feature::{BASELINE_PROTOCOL, Feature};
+pub use feature::{FLOOR_PROTOCOL, Feature};
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
 pub use floors::GenerationFloors;

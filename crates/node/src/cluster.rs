@@ -269,6 +269,12 @@ impl Cluster {
         let cx = &mut self.cx;
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
+        if cx.is_below_floor() {
+            if self.registration.is_leader(cx) {
+                FeatureGate::raise_to_floor(cx, now);
+            }
+            return;
+        }
         self.publish_view();
         let own_version = self.version_report();
         let cx = &mut self.cx;
@@ -326,6 +332,15 @@ impl Cluster {
         let purpose = self.cx.outbox.proposals.purpose(request.id);
         // INVARIANT protections-2: an anonymous client of this node must not change the cluster.
         if matches!(purpose, Some(Purpose::Client(_))) && !self.protections.is_open() {
+            return self.cx.outbox.proposals.retry(now, request.id);
+        }
+        // The snapshot of an old protocol has no room for the effects of most commands. These two let the
+        // members find each other.
+        let is_registration = matches!(
+            request.command,
+            Command::Start { .. } | Command::SetNode { .. }
+        );
+        if self.cx.is_below_floor() && !is_registration {
             return self.cx.outbox.proposals.retry(now, request.id);
         }
         let check = |topology: &Topology| topology.check_supported(&request.command).err();
@@ -464,7 +479,7 @@ impl Cluster {
 
     /// Publishes a changed topology and advances the moves, either at once or when the pacer allows.
     fn visit_partitions(&mut self, now: Time) {
-        if self.pacer.admit(now) {
+        if self.pacer.admit(now) && !self.cx.is_below_floor() {
             self.publish_view();
             (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
         }
@@ -473,6 +488,10 @@ impl Cluster {
     /// INVARIANT cluster-2, clocks-1: the data path gets no view, and so serves nothing, until this
     /// boot is registered and the clock has been compared with the peers' clocks.
     fn publish_view(&mut self) {
+        debug_assert!(
+            !self.cx.is_below_floor(),
+            "floor-1: an old topology is never published"
+        );
         if !self.protections.is_open() {
             return;
         }

@@ -8,7 +8,6 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ringwood_control::protections::Protections;
-use ringwood_control::topology::Release;
 use ringwood_lsm::{KeyspaceOptions, MAX_VALUE_LEN, Options};
 use ringwood_types::{PartitionCount, RecordHead, Ring};
 
@@ -92,8 +91,6 @@ pub struct NodeConfig {
     /// Whether the node holds the upgrade to this release, unless that upgrade has been finished. A store
     /// or cluster that this release has created is not held.
     pub hold_upgrade: bool,
-    /// The release at which `hold_upgrade` holds a standalone node. Default: the one before this build.
-    pub previous_release: Release,
     /// The maximum size of a value. Default: 1 MiB. At most 16 MiB minus 283 bytes; see also
     /// [`NodeConfig::value_len_greatest`].
     pub value_len_max: usize,
@@ -159,7 +156,6 @@ impl NodeConfig {
             protections: Protections::NONE,
             hold_upgrade: false,
             key_index: KeyIndexMode::Auto,
-            previous_release: Release::before(env!("CARGO_PKG_VERSION")),
             value_len_max: 1 << 20,
             batch_items_max: 10_000,
             namespaces_max: 1024,

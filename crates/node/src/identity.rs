@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use ringwood_control::topology::{Feature, Release};
+use ringwood_control::topology::{FLOOR_PROTOCOL, Feature, Release};
 use ringwood_env::Random;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace};
 use ringwood_types::{ClusterId, Incarnation, NodeId, PartitionCount, Ring};
@@ -31,14 +31,14 @@ pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 
 const KEY: &[u8] = b"identity";
 
-/// The format version of a node's store. A store has the lowest one that describes its contents.
+/// The format version of a node's store. A store that serves has at least [`FLOOR`](Self::FLOOR).
 /// `docs/internals/file-formats.md` lists the contents that need each format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeFormat(u32);
 
 impl NodeFormat {
-    /// The format that every release reads.
-    pub(crate) const FIRST: Self = Self(FIRST_FORMAT);
+    /// The format of a new store, and the one to which an older store is raised.
+    pub(crate) const FLOOR: Self = Self::of_protocol(FLOOR_PROTOCOL);
 
     /// Returns the format that a store needs before it holds data of `feature`.
     pub(crate) const fn of(feature: Feature) -> Self {
@@ -64,15 +64,27 @@ impl NodeFormat {
 }
 
 /// Raises the format of an open store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct FormatUpgrades {
-    /// A format that the store is known to have reached, or 0.
+    /// The stored format.
     reached: AtomicU32,
     /// Serialises upgrades, so that a lower format never overwrites a higher one.
     lock: Mutex<()>,
 }
 
 impl FormatUpgrades {
+    pub(crate) fn load(system: &Keyspace) -> ringwood_lsm::Result<Self> {
+        Ok(Self {
+            reached: AtomicU32::new(NodeFormat::load(system)?.0),
+            lock: Mutex::new(()),
+        })
+    }
+
+    /// Returns whether the store has at least `format`.
+    pub(crate) fn has_reached(&self, format: NodeFormat) -> bool {
+        self.reached.load(Ordering::Acquire) >= format.0
+    }
+
     /// Durably raises the format of the store to at least `format`, so that earlier releases refuse
     /// the store. Only the first call for a format can wait for the disk.
     pub(crate) fn raise(
@@ -82,11 +94,11 @@ impl FormatUpgrades {
         system: &Keyspace,
         format: NodeFormat,
     ) -> ringwood_lsm::Result<()> {
-        if self.reached.load(Ordering::Acquire) >= format.0 {
+        if self.has_reached(format) {
             return Ok(());
         }
         let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if NodeFormat::load(system)? < format {
+        if !self.has_reached(format) {
             let mut batch = Batch::new().allow_on_full_disk();
             batch.put(system.id(), KEY, &identity.to_json(format.0))?;
             db.write(&batch, Durability::Synced)?;
@@ -197,13 +209,8 @@ impl Identity {
     }
 
     /// Adds the identity to the batch that initializes a new store.
-    pub(crate) fn store(
-        &self,
-        system: &Keyspace,
-        batch: &mut Batch,
-        format: NodeFormat,
-    ) -> ringwood_lsm::Result<()> {
-        batch.put(system.id(), KEY, &self.to_json(format.0))
+    pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+        batch.put(system.id(), KEY, &self.to_json(NodeFormat::FLOOR.0))
     }
 
     fn to_json(self, format: u32) -> Vec<u8> {

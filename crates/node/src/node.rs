@@ -27,7 +27,7 @@ pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod traffic;
 pub(crate) mod trash;
-mod upgrade_hold;
+pub(crate) mod upgrade;
 mod uploads;
 
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
 use tokens::TokenTable;
 use traffic::Traffic;
-use upgrade_hold::UpgradeHold;
+use upgrade::UpgradeHold;
 use uploads::Uploads;
 
 /// The keyspace of the node's own records.
@@ -150,6 +150,8 @@ pub(crate) struct NodeInner {
     pub(crate) read_rounds: ReadRounds,
     pub(crate) hot_cache: HotCache,
     pub(crate) disk_marks: Watermarks,
+    /// Unset until [`Node::record_boot`].
+    boots: std::sync::OnceLock<open::boots::Boots>,
     pub(crate) catalog: Catalog,
     tokens: TokenTable,
     pub(crate) parked: ScanCache,
@@ -157,7 +159,7 @@ pub(crate) struct NodeInner {
     traffic: Traffic,
     pub(crate) uploads: Uploads,
     pub(crate) identity: Identity,
-    format: FormatUpgrades,
+    pub(crate) format: FormatUpgrades,
     idle: IdleTracker,
     on_idle: fn(),
     /// The mode of `default` in a cluster that this node founds together with other empty nodes.

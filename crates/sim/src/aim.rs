@@ -239,6 +239,9 @@ impl Plant {
                 mix = mix.with_backups();
                 mix.store_failures = 0.15;
             }
+            Self::SourceNotFenced | Self::FeedNotDrained | Self::SourceNotDemoted => {
+                mix = mix.with_switches();
+            }
             Self::Strong(bug) => mix = strong::aimed_at(bug, seed),
             _ => {}
         }
@@ -297,7 +300,6 @@ fn with_sibling_outages(mix: Mix, kept: ConflictPolicy) -> Mix {
 fn with_holder(mix: Mix, aim: Aim) -> Mix {
     Mix {
         aim: Some(aim),
-        // An old cluster could not enable ownerless writes while a member is cut off.
         auto_rebalance: true,
         members: 5,
         spares: 0,

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use ringwood_control::topology::{NewNode, NodeRole};
+use ringwood_control::topology::{NodeRole, Release};
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket, ValueLogOptions};
@@ -32,8 +32,6 @@ const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
 /// The time between two rounds of checkpoints. It is short, so that some fall into a transfer.
 const CHECKPOINT_INTERVAL: Moment = 200 * MILLI;
-/// The peer protocol version of the previous release.
-const PREVIOUS_PROTOCOL: u16 = 3;
 
 /// Returns the correct wall-clock time at `now`.
 pub(crate) const fn wall(now: Moment) -> UnixMillis {
@@ -53,8 +51,8 @@ pub(crate) struct Member {
     pub(crate) up: Option<Up>,
     /// Whether the machine is unused: neither a member nor trying to join.
     pub(crate) is_spare: bool,
-    /// The first members, beginning with this node, of a cluster that it is about to found.
-    founders: Vec<NewNode>,
+    /// Whether the next start founds a cluster with the protocol of the previous release.
+    founds_previous_release: bool,
     /// The identity with which the node asks to join, until it is admitted.
     pub(crate) newcomer: Option<Newcomer>,
     /// Incremented at each start, so that events for an earlier process are dropped.
@@ -195,7 +193,7 @@ impl Member {
             },
             up: None,
             is_spare: true,
-            founders: Vec::new(),
+            founds_previous_release: false,
             newcomer: None,
             life: 0,
             paused_until: 0,
@@ -262,10 +260,8 @@ impl Member {
         let Some(node) = self.opened(Node::open(self.config.clone())) else {
             return;
         };
-        // The workload allows them in the runs that have `Mix::ownerless_siblings`.
-        node.intents().allow_multi_value(false);
-        if let [founder, voters @ ..] = &std::mem::take(&mut self.founders)[..] {
-            let founded = Cluster::found(&node, founder.clone(), voters, PREVIOUS_PROTOCOL);
+        if std::mem::take(&mut self.founds_previous_release) {
+            let founded = Cluster::create(&node, &self.site, Release::PREVIOUS.protocol);
             founded.expect("faults have not begun");
         }
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
@@ -294,11 +290,10 @@ impl Member {
         self.unless_faulty(step)
     }
 
-    /// Makes the next start found a cluster with the previous protocol version. `founders` begins
-    /// with this node. Returns the parameters for that start.
-    pub(crate) fn prepare_founding(&mut self, founders: Vec<NewNode>) -> ClusterParams {
-        self.founders = founders;
-        Cluster::founding_params(&self.config, &self.founders[0])
+    /// Makes the next start found a cluster with the protocol of the previous release, and hold its upgrade.
+    pub(crate) const fn found_as_previous_release(&mut self) {
+        self.founds_previous_release = true;
+        self.config.hold_upgrade = true;
     }
 
     /// Opens a node that belongs to no cluster. It has fewer partitions than the clusters have.

@@ -7,6 +7,7 @@ mod damage;
 mod disks;
 mod regions;
 mod strong;
+mod switches;
 
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::ConflictPolicy;
@@ -21,6 +22,7 @@ pub(crate) use strong::ETCD_ENTRY_LEN;
 pub use strong::{
     LeaderFault, MergeMix, PartialFault, PastMix, ProgressMix, SealFault, SplitMix, StrongMix,
 };
+pub use switches::SwitchMix;
 
 /// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;
@@ -142,7 +144,8 @@ pub struct Mix {
     pub page_skips_max: usize,
     /// Whether nodes run the background tasks that enable ownerless writes.
     pub ownerless: bool,
-    /// Whether multi-value writes become intents too. It is never drawn from the seed; see
+    /// Whether the run aims at the intents of multi-value writes: outages hit their keys, and increments have
+    /// no ids. It is never drawn from the seed; see
     /// [`Mix::with_ownerless_siblings`].
     pub ownerless_siblings: bool,
     /// Whether counters have TTLs, and are deleted and set. It is never drawn from the seed; see
@@ -169,6 +172,8 @@ pub struct Mix {
     /// If consumers follow the changes, the windows of the two eventual namespaces in seconds. See
     /// [`Mix::with_feed`].
     pub feed: Option<[Option<u64>; 2]>,
+    /// The namespaces that take over from each other, if any. See [`Mix::with_switches`].
+    pub switches: Option<SwitchMix>,
     /// The damage that nodes must heal, if any. See [`Mix::with_damage`].
     pub damage: Option<DamageMix>,
     /// Whether all damage counts as too wide for a refill, so that replicas prefer a rebuild.
@@ -301,7 +306,7 @@ impl Mix {
             ownerless_siblings: true,
             sloppy: true,
             members: self.members.clamp(5, 6),
-            // An old cluster often completes its upgrade only after the faults.
+            // Three quarters of the runs spread their partitions over all members from the start.
             auto_rebalance: self.auto_rebalance || !self.seed.is_multiple_of(4),
             keys: self.keys.min(2),
             outage_every: 6 * SECOND,
@@ -319,7 +324,6 @@ impl Mix {
             expiring_counters: true,
             kept: ConflictPolicy::PnCounter,
             ttl: self.ttl.max(0.1),
-            // The cluster must support the feature from its start.
             auto_rebalance: true,
             keys: self.keys.min(3),
             faults_for: self.faults_for.min(30 * SECOND),
@@ -377,7 +381,6 @@ impl Mix {
         let window = || *random.pick(&[None, Some(2), Some(30), Some(3600), Some(3600)]);
         let mut mix = Self {
             feed: Some([window(), window()]),
-            // The cluster must support the feature from its start.
             auto_rebalance: true,
             healing_for: self.healing_for + SETTLING_DELAY,
             ..self
@@ -575,6 +578,7 @@ impl Mix {
             large: false,
             extensions: false,
             feed: None,
+            switches: None,
             damage: None,
             has_wide_damage: false,
             regions: None,

@@ -8,7 +8,7 @@
 //! - `state` holds the time, the nodes and the network, and `disks` can limit their space.
 //!   `losses` records the writes that a fault may destroy.
 //! - `control` and `data` drive the nodes' control plane and data plane, which `checks` observes.
-//! - `faults`, `eventual`, `strong`, `backup`, `large`, `feed`, `tokens`, `trash` and `regions` are the workloads.
+//! - `faults`, `eventual`, `strong`, `backup`, `large`, `feed`, `switches`, `tokens`, `trash` and `regions` are the workloads.
 
 mod backup;
 mod checks;
@@ -31,6 +31,7 @@ mod scrub;
 mod state;
 mod streams;
 mod strong;
+mod switches;
 mod tokens;
 mod trash;
 mod workload;
@@ -52,7 +53,7 @@ use crate::report::Report;
 use crate::strong::Broken;
 use backup::{BackupEvent, Backups};
 use checks::epochs::{check_balanced, is_fenced};
-use control::{CHANGES_WITHIN, ControlMessage, ControlPlane, apply_view, prepare_old_cluster};
+use control::{CHANGES_WITHIN, ControlMessage, ControlPlane, apply_view};
 use data::DataPlane;
 use data::lanes::LaneEvent;
 use data::streams::StreamMessage;
@@ -160,8 +161,7 @@ pub(crate) enum Event {
     Cancel,
     /// The operator cancels a node's leave.
     Stay { node: NodeId },
-    /// An injected bug proposes a topology command.
-    #[cfg(feature = "plant")]
+    /// A task or an injected bug proposes a topology command.
     Propose(Command),
     /// The next fault of this kind is injected.
     Next(FaultKind),
@@ -264,6 +264,7 @@ impl World {
         planted::plant_in_nodes(&self.sim);
         let lived = match self.sim.mix.strong {
             _ if self.sim.mix.large => self.run_large(),
+            _ if let Some(mix) = self.sim.mix.switches => self.run_switches(mix),
             Some(strong) => self.run_strong(strong),
             None => self.run_eventual(),
         };
@@ -324,9 +325,10 @@ impl World {
             self.control.wipe_and_join(&mut self.sim, at);
         }
         if !starts_alone {
-            let founding =
-                (!self.sim.mix.auto_rebalance).then(|| prepare_old_cluster(&mut self.sim));
-            self.control.start_node(&mut self.sim, 0, founding);
+            match self.sim.mix.auto_rebalance {
+                true => self.control.start_node(&mut self.sim, 0, None),
+                false => self.found_cluster_of_previous_release(),
+            }
         }
         self.image_founder();
         if self.sim.mix.ownerless {
@@ -340,9 +342,11 @@ impl World {
         let formed = self.until_healthy(FORMED_WITHIN);
         formed.map_err(|problem| (27, format!("no cluster forms: {problem}")))?;
         check_balanced(&self.sim)?;
+        self.finish_upgrade();
         match self.sim.mix.strong {
             None => create_multi_value_namespace(&mut self.sim, &mut self.control),
             Some(_) if starts_alone => self.strong.expect_success(false),
+            Some(_) if self.sim.mix.switches.is_some() => {}
             Some(_) => self.create_strong_namespace()?,
         }
         if self.sim.mix.large {
@@ -461,7 +465,6 @@ impl World {
             Event::ReplaceDisk { member } => replace_disk(cx.sim, cx.control, member),
             Event::Cancel => cx.control.propose(cx.sim, Command::Cancel { from: None }),
             Event::Stay { node } => cx.control.propose(cx.sim, Command::Stay { node }),
-            #[cfg(feature = "plant")]
             Event::Propose(command) => cx.control.propose(cx.sim, command),
             Event::Remove { node } => remove_dead_node(cx.sim, cx.control, node),
             Event::Next(kind) => self.faults.on_event(cx, kind),

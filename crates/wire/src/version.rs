@@ -14,10 +14,10 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions that this build supports. They include the newest version of the previous
-    /// release, which allows rolling upgrades. Version 1 was never released.
+    /// The versions that this build supports. The oldest is that of the previous release, which
+    /// allows rolling upgrades.
     pub const OURS: Self = Self {
-        oldest: 2,
+        oldest: 17,
         newest: 18,
     };
 

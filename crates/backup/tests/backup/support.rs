@@ -16,7 +16,7 @@ use ringwood_backup::{
     BackupId, ClusterTag, Fetched, Manifest, Plan, Replicas, RequestError, Result, Store,
     StoreError, catalog, restore_partition, upload_partition, verify_partition,
 };
-use ringwood_control::topology::{Generation, Release, UpgradeState};
+use ringwood_control::topology::{Generation, UpgradeState};
 use ringwood_env::encryption::Key;
 use ringwood_node::{
     ConflictPolicy, Consistency, Durability, Execution, Namespace, Node, NodeConfig, NodeError,
@@ -164,7 +164,6 @@ impl Single {
         (created.set_local_register(UpgradeState::REGISTER, &[])).unwrap();
         created.close().unwrap();
         config.hold_upgrade = true;
-        config.previous_release = Release::of(17);
         Self::open(config, directory)
     }
 

@@ -43,20 +43,20 @@ mod floors;
 mod hold;
 mod issuers;
 mod key_index;
+mod killed;
 #[cfg(target_os = "linux")]
 mod plain_schedule;
 mod restores;
 
-use std::io::{self, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use ringwood_testkit::http;
+use ringwood_testkit::resp;
 use serde_json::{Value, json};
 
-use super::cluster::{TIMEOUT, free_address, get_when_available, wait_until};
+use super::cluster::{free_address, get_when_available, wait_until};
 use super::support::{Server, ringwood, run, set_clock, use_clock_of};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -230,13 +230,15 @@ fn a_node_of_release_0_8_0_keeps_its_tokens_and_takes_them_into_a_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
+fn floor_2_cluster_of_release_0_9_0_upgrades_without_a_member_and_ships_its_queues() {
     let directory = tempfile::tempdir().unwrap();
     unpack("regions-0.9.0.tar.gz", directory.path());
     let peers = NODES.map(|_| free_address());
     let start = |at| start_copy(directory.path(), &peers, at, &[]);
     let eu = [start(0), start(1)];
     wait_until("eu serves", || eu.iter().all(serves));
+    // The member in `us` is down, which keeps the cluster at the floor.
+    assert_eq!(hold::state(&eu[0]), (false, 17));
     let remote = |field: &str| get_json(&eu[0], "/v1/cluster/regions")[1][field].take();
     wait_until("both nodes report their queues", || {
         remote("queued_writes") == 9
@@ -425,17 +427,25 @@ fn a_cluster_of_release_0_16_0_keeps_its_merged_shards() {
     }
 }
 
-/// Sends a Redis command. Returns the lines of its reply without the lengths, joined by spaces.
+/// Sends a Redis command. Returns the values in its reply without the nulls, joined by spaces.
 pub(crate) fn redis_reply(address: &str, command: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut connection = resp::Connection::open(address.parse().unwrap()).unwrap();
     // One write, because a node that sheds its clients answers only the commands that have arrived.
-    stream
-        .write_all(format!("{command}\r\nQUIT\r\n").as_bytes())
-        .unwrap();
-    let replies = io::read_to_string(stream).unwrap();
-    let lines = replies.strip_suffix("+OK\r\n").unwrap().lines();
-    let values: Vec<_> = lines.filter(|line| !line.starts_with(['*', '$'])).collect();
+    connection.send(&format!("{command}\r\nQUIT\r\n")).unwrap();
+    let replies = std::iter::from_fn(|| connection.read().ok());
+    let shown = replies
+        .flat_map(|reply| reply.leaves())
+        .filter_map(|leaf| match leaf {
+            resp::Value::Line(b'$' | b'*', _) => None,
+            resp::Value::Line(..) => Some(format!("{leaf:?}")),
+            _ => Some(leaf.text()),
+        });
+    let mut values = Vec::from_iter(shown);
+    assert_eq!(
+        values.pop().as_deref(),
+        Some("+OK"),
+        "QUIT after {values:?}"
+    );
     values.join(" ")
 }
 

@@ -7,8 +7,7 @@
 //! Phase   1 undecided | 2 voted: candidate u64, attempt varint | 3 founding: list of NewNode
 //!         | 4 joining
 //! ```
-//! A status omits the default number of partitions. A node of protocol version 3 rejects the longer
-//! form, so it never founds a cluster together with a node that asks for another number.
+//! A status omits the default number of partitions.
 
 use alloc::vec::Vec;
 

@@ -395,7 +395,8 @@ pub enum Command {
     /// Records that every member supports a version of the peer protocol. Has no effect unless the
     /// version is higher than the recorded one.
     ///
-    /// The proposer must have checked every member, because earlier releases cannot decode this.
+    /// Earlier releases cannot decode this. The proposer must have checked every member, or must refuse the
+    /// connections of those releases.
     RaiseProtocol {
         /// The version.
         version: u16,

@@ -7,19 +7,25 @@
 //!           epoch | layout | first incarnation | next incarnation varint | settings |
 //!           nodes | partitions | namespaces | next namespace? | outcomes | forgotten
 //! ```
-//! Format 2 adds registers: the command that sets one, and a list of them at the end of a snapshot.
-//! Format 3 adds the commands that record a protocol version and control automatic rebalancing.
-//! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Format 4 adds the commands
-//! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
-//! that records protocol 5, which a release with an earlier protocol must not be able to apply.
-//! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
-//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 begins
-//! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Format 11 begins
-//! with protocol 13. It adds the commands for splits, and appends `leaders | tables`. Format 12 begins
-//! with protocol 14, and adds merges to the commands and the tables. Format 14 begins with protocol 16.
-//! It adds the commands for refills and the trash, and appends `doubts`. Format 16 begins with protocol 18.
-//! It adds the commands for renewals, and appends `renewals`. Each command and
-//! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
+//! Later formats add commands, and append fields to the snapshot:
+//!
+//! | Format | Commands | End of the snapshot |
+//! |--:|---|---|
+//! | 2 | Setting a register | `registers` |
+//! | 3 | Recording a protocol; automatic rebalancing | `protocol u16`, `auto-rebalance u8` |
+//! | 4 | Groups | `groups`, `highest generation u16` |
+//! | 6 | Tokens | `tokens` |
+//! | 7 | Regions | `regions`, `homes` |
+//! | 11 | Splits | `leaders`, `tables` |
+//! | 12 | Merges | Merges within the tables |
+//! | 13 | The steps of a restore | |
+//! | 14 | Refills, the trash, tokens for certificates | `doubts` |
+//! | 15 | Tokens with an issuer | |
+//! | 16 | Renewals | `renewals` |
+//!
+//! A command has the format that introduced it, and a snapshot has the format of its recorded protocol
+//! ([`Release`]). The command that records a protocol also has that protocol's format, so that a release
+//! with an earlier protocol cannot apply it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
 //! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
@@ -45,7 +51,6 @@ use super::command::{
     TargetPlacement,
 };
 use super::dedup::DedupTable;
-use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
 use super::group::{Generation, Group};
 use super::injected_bugs::Planted;
 use super::model::{
@@ -55,6 +60,7 @@ use super::model::{
 use super::region::Regions;
 use super::release::Release;
 use super::staging::StagingStep;
+use super::state::replay::{FIRST_RECORDED_PROTOCOL, UNRECORDED_PROTOCOL};
 use super::state::{Groups, Members, Namespaces, Partitions, Topology};
 use super::token::{IssuerHash, Role, Token, TokenHash, TokenRefusal, TokenScope, Tokens};
 
@@ -66,7 +72,9 @@ const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_SPLITS: u8 = 11;
 const FORMAT_WITH_MERGES: u8 = 12;
+const FORMAT_WITH_STAGING: u8 = 13;
 const FORMAT_WITH_DOUBTS: u8 = 14;
+const FORMAT_WITH_ISSUERS: u8 = 15;
 const FORMAT_WITH_RENEWALS: u8 = 16;
 const NEWEST_FORMAT: u8 = Release::NEWEST.metadata_format;
 
@@ -120,9 +128,10 @@ impl Command {
             | Self::RemoveRegion { .. }
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
-            Self::CreateToken { token } if token.certificate.is_some() => {
-                Release::of(token.feature().protocol()).metadata_format
-            }
+            Self::CreateToken { token } if token.certificate.is_some() => match token.issuer {
+                Some(_) => FORMAT_WITH_ISSUERS,
+                None => FORMAT_WITH_DOUBTS,
+            },
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
             Self::BeginSplit { .. }
             | Self::ConfirmSplit { .. }
@@ -134,21 +143,15 @@ impl Command {
             Self::ReissueReplicas { .. }
             | Self::AddDoubts { .. }
             | Self::AcceptDoubts { .. }
-            | Self::FreezeGroup { .. } => FORMAT_WITH_DOUBTS,
+            | Self::FreezeGroup { .. }
+            | Self::Trash { .. }
+            | Self::Stage {
+                step: StagingStep::Trash { .. } | StagingStep::Keep { .. },
+                ..
+            } => FORMAT_WITH_DOUBTS,
             Self::BeginRenewal { .. } | Self::FinishRenewal { .. } => FORMAT_WITH_RENEWALS,
             Self::RaiseProtocol { version } => Release::of(*version).metadata_format,
-            Self::Trash { .. }
-            | Self::Stage {
-                step: StagingStep::Trash { .. },
-                ..
-            } => Release::of(Feature::Trash.protocol()).metadata_format,
-            Self::Stage {
-                step: StagingStep::Keep { .. },
-                ..
-            } => Release::of(Feature::GuardedRestores.protocol()).metadata_format,
-            Self::Stage { .. } | Self::DropUnchangedNamespace { .. } => {
-                Release::of(Feature::StagedRestores.protocol()).metadata_format
-            }
+            Self::Stage { .. } | Self::DropUnchangedNamespace { .. } => FORMAT_WITH_STAGING,
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => FORMAT_WITH_GROUPS,
@@ -275,7 +278,7 @@ impl Topology {
         };
         let (protocol, auto_rebalance) = match format {
             FORMAT_WITH_PROTOCOL.. => (from.u16()?, Encoded::read(from)?),
-            _ => (BASELINE_PROTOCOL, AutoRebalance::Off),
+            _ => (UNRECORDED_PROTOCOL, AutoRebalance::Off),
         };
         let (mut groups, highest_generation) = match format {
             FORMAT_WITH_GROUPS.. => (

@@ -43,6 +43,7 @@ mod namespaces;
 mod partitions;
 mod protocol;
 mod registers;
+pub(super) mod replay;
 mod settings;
 mod shards;
 mod survivors;

@@ -23,7 +23,6 @@ use core::str::FromStr;
 
 use ringwood_types::NamespaceId;
 
-use super::feature::Feature;
 use super::model::is_name;
 
 /// The maximum number of issued tokens.
@@ -137,16 +136,6 @@ impl Token {
     #[must_use]
     pub fn is_expired(&self, now: u64) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
-    }
-
-    /// Returns the feature that a node needs to decode the record.
-    #[must_use]
-    pub const fn feature(&self) -> Feature {
-        match self.certificate {
-            Some(_) if self.issuer.is_some() => Feature::CertificateIssuers,
-            Some(_) => Feature::ClientCertificates,
-            None => Feature::Tokens,
-        }
     }
 
     /// Returns the issuer and the name of the token's certificates. No two tokens have the same.

@@ -22,8 +22,6 @@ use alloc::vec::Vec;
 use ringwood_types::NamespaceId;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
-use super::feature::Feature;
-
 /// The setting and the entries of the trash. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trash {
@@ -62,7 +60,7 @@ pub struct Removal {
 pub enum RemovalCause {
     /// The period has ended.
     Expired,
-    /// The trash had too many entries or shards, in a cluster without [`Feature::KeptTrash`].
+    /// The trash had too many entries or shards, in a cluster without [`KeptTrash`](super::Feature::KeptTrash).
     TrashFull,
     /// Other namespaces needed the room for their shards, in such a cluster.
     ShardLimit,
@@ -118,6 +116,19 @@ pub enum TrashStep {
         /// The time, if the proposer knows it.
         at: Option<u64>,
     },
+    /// Ends a change of mode. A copy takes the name and the tokens of its source, which goes to the trash.
+    Swap {
+        /// The id and the revision of the source.
+        source: (NamespaceId, u64),
+        /// The encoded policy with which the source goes to the trash.
+        source_policy: Box<[u8]>,
+        /// The id and the revision of the copy.
+        copy: (NamespaceId, u64),
+        /// The new encoded policy of the copy.
+        copy_policy: Box<[u8]>,
+        /// The time, if the proposer knows it.
+        at: Option<u64>,
+    },
     /// Starts the period of an entry that has no time yet.
     StartPeriod {
         /// The id and the revision of the namespace.
@@ -158,15 +169,6 @@ impl TrashStep {
                 at,
             },
             other => other,
-        }
-    }
-
-    /// Returns the feature that the step requires.
-    #[must_use]
-    pub const fn feature(&self) -> Feature {
-        match self {
-            Self::UndropKeepingTokens { .. } => Feature::UndropKeepsTokens,
-            _ => Feature::Trash,
         }
     }
 }
@@ -252,4 +254,5 @@ encoded_variants!(TrashStep {
     6 => Expire { reached },
     7 => Purge { ids, cause },
     8 => UndropKeepingTokens { namespace, name, policy, replaces, at },
+    9 => Swap { source, source_policy, copy, copy_policy, at },
 });

@@ -1,8 +1,8 @@
 //! The upgrade hold, with which an operator keeps the recorded protocol and so the option of rolling
 //! back.
 //!
-//! The state is a register. Releases from 0.4.0 on store a register without interpreting it, so a hold
-//! can be set in a mixed cluster, and is still there after a rollback.
+//! The state is a register. A hold can therefore be set in a mixed cluster, and is still there after a
+//! rollback.
 //!
 //! # Format
 //! ```text

@@ -3,8 +3,8 @@
 //! The streaming tests of `ringwood-protocol` include this file too.
 
 use ringwood_control::topology::{
-    Applied, Attestation, Command, CommandId, NewNode, Origin, Outcome, Partition, Refused,
-    RegionId, Replica, Request, TargetPlacement, Topology,
+    Applied, Attestation, Command, CommandId, Feature, NewNode, Origin, Outcome, Partition,
+    Refused, RegionId, Replica, Request, TargetPlacement, Topology,
 };
 use ringwood_control::topology::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_types::{
@@ -374,4 +374,13 @@ impl Cluster {
             });
         }
     }
+}
+
+/// Asserts that a replay refuses `command` if it was committed under `protocol`. `tag` is that of the
+/// retired feature, which the stored outcome contains.
+pub(crate) fn assert_refused_in_replay(protocol: u16, command: Command, tag: u8) {
+    let mut old = Cluster::new(4);
+    old.topology = old.topology.limited_to(protocol);
+    let feature = Feature::Retired { tag };
+    assert_eq!(old.refuses(command), Refused::NotUpgraded { feature });
 }

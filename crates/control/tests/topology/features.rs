@@ -1,11 +1,10 @@
-//! The feature gate, and the features behind it: coordinators and automatic rebalancing.
+//! The recorded protocol and the rules for replay, coordinators, and automatic rebalancing.
 
 use ringwood_control::topology::placement::Goal;
 use ringwood_control::topology::{
-    AutoRebalance, BASELINE_PROTOCOL, Command, CommandId, Feature, NewNode, NodeChange, NodeState,
-    Plan, Refused, Request, Topology,
+    AutoRebalance, Command, CommandId, Feature, NewNode, NodeChange, NodeState, Plan, Refused,
+    Request, Topology,
 };
-use ringwood_protocol::view::View;
 use ringwood_types::ClusterId;
 
 use super::cluster::{Cluster, leave_command, mark_failed, new_node, node, origin};
@@ -38,31 +37,27 @@ fn auto_rebalance(topology: &Topology) -> Command {
 }
 
 #[test]
-fn features_wait_for_the_recorded_version_which_never_decreases() {
+fn replayed_commands_have_the_outcomes_of_the_recorded_protocol_which_never_decreases() {
     let mut cluster = old_cluster();
-    assert_eq!(cluster.topology.protocol(), BASELINE_PROTOCOL);
+    assert_eq!(cluster.topology.protocol(), 2);
     let enable = Command::SetAutoRebalance { enabled: true };
-    let gated = [
-        (enable, Feature::AutoRebalance),
-        (add_coordinator(2), Feature::CoordinatorRole),
-    ];
-    for (command, feature) in gated.clone() {
-        assert!(!View::new(&cluster.topology).supports(feature));
-        let refused = cluster.topology.check_supported(&command);
-        assert_eq!(refused, Err(Refused::NotUpgraded { feature }));
-    }
-    // An earlier release applies this command with the same outcome.
+    // 4 was the tag of automatic rebalancing.
+    let feature = Feature::Retired { tag: 4 };
+    let refused = cluster.refuses(enable.clone());
+    assert_eq!(refused, Refused::NotUpgraded { feature });
     assert_eq!(cluster.refuses(add_coordinator(2)), Refused::InvalidNode);
-    assert_eq!(cluster.topology.to_snapshot()[0], 1);
+
+    // The snapshot stores both refusals, for duplicates of the commands.
+    let snapshot = cluster.topology.to_snapshot();
+    assert_eq!(snapshot[0], 1);
+    let stored = Topology::from_snapshot(&snapshot).unwrap();
+    assert_eq!(stored.to_snapshot(), snapshot);
 
     let raised = cluster.must(Command::RaiseProtocol { version: 4 });
     assert_eq!(cluster.must(Command::RaiseProtocol { version: 3 }), raised);
     assert_eq!(cluster.topology.auto_rebalance(), AutoRebalance::Off);
-    for (command, feature) in gated {
-        assert!(View::new(&cluster.topology).supports(feature));
-        assert_eq!(cluster.topology.check_supported(&command), Ok(()));
-        cluster.must(command);
-    }
+    cluster.must(enable);
+    cluster.must(add_coordinator(2));
 }
 
 #[test]
@@ -97,7 +92,7 @@ fn format_3_is_stable() {
 fn format_5_begins_with_the_raise_to_protocol_6() {
     let old = &include_bytes!("../fixtures/topology-4.snapshot")[..];
     let mut topology = Topology::from_snapshot(old).unwrap();
-    assert!(!topology.supports(Feature::Programs));
+    assert_eq!(topology.protocol(), 5);
 
     let (proposer, number) = (node(0x77), 1);
     let id = CommandId { proposer, number };
@@ -109,7 +104,7 @@ fn format_5_begins_with_the_raise_to_protocol_6() {
     let snapshot = topology.to_snapshot();
     let stored = Topology::from_snapshot(&snapshot).unwrap();
     assert_eq!(snapshot[0], 5);
-    assert!(stored.supports(Feature::Programs));
+    assert_eq!(stored.protocol(), 6);
     assert_eq!(stored.groups(), topology.groups());
 }
 

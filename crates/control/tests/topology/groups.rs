@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use ringwood_control::topology::{
-    Command, CommandId, Feature, Generation, Group, GroupId, NodeState, Refused, Request, Topology,
+    Command, CommandId, Generation, Group, GroupId, NodeState, Refused, Request, Topology,
 };
 use ringwood_types::{ClusterId, NamespaceId, NodeId};
 
-use super::cluster::{Cluster, P0, mark_failed, new_incarnation, new_node, node, origin, start_of};
+use super::cluster::{
+    Cluster, P0, assert_refused_in_replay, mark_failed, new_incarnation, new_node, node, origin,
+    start_of,
+};
 use super::history::History;
 
 const GROUP: GroupId = GroupId {
@@ -77,11 +80,8 @@ fn force(generation: u16, n: u64) -> Command {
 }
 
 #[test]
-fn creation_checks_the_gate_and_the_number_of_shards() {
-    let old = Topology::bootstrap(origin(4)).limited_to(4);
-    let feature = Feature::StrongNamespaces;
-    let refused = old.check_supported(&create("a", 1, 0));
-    assert_eq!(refused, Err(Refused::NotUpgraded { feature }));
+fn creation_checks_the_protocol_and_the_number_of_shards() {
+    assert_refused_in_replay(4, create("a", 1, 0), 5);
 
     let mut cluster = Cluster::new(4096);
     for shards in [0, 3, 8192] {

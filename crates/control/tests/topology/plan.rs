@@ -272,10 +272,7 @@ fn by_hand_a_thousand_nodes_are_planned_for_and_routed_to_quickly() {
 }
 
 #[test]
-fn new_cluster_streams_without_a_limit_unless_a_founder_is_older() {
-    let throughput = |protocol| {
-        let topology = Cluster::new(1).topology.limited_to(protocol);
-        topology.settings().streaming_throughput
-    };
-    assert_eq!([14, 15].map(throughput), [50_000_000, (1 << 53) - 1]);
+fn new_cluster_streams_without_a_limit() {
+    let settings = *Cluster::new(1).topology.settings();
+    assert_eq!(settings.streaming_throughput, (1 << 53) - 1);
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use ringwood_control::topology::placement::Goal;
 use ringwood_control::topology::{
-    Command, CommandId, Feature, NewNode, NodeState, Plan, Refused, RegionId, RegionRefusal,
-    RegionState, Request, Settings, TargetPlacement, Topology,
+    Command, CommandId, NewNode, NodeState, Plan, Refused, RegionId, RegionRefusal, RegionState,
+    Request, Settings, TargetPlacement, Topology,
 };
 use ringwood_protocol::view::View;
 use ringwood_types::{ClusterId, Incarnation, NodeId};
 
 use super::cluster::{
-    Cluster, P0, US, join, leave_command, name, node, node_in, origin, p0_rebuilt, set_replicas,
-    start_of,
+    Cluster, P0, US, assert_refused_in_replay, join, leave_command, name, node, node_in, origin,
+    p0_rebuilt, set_replicas, start_of,
 };
 
 fn remove(name: &str) -> Command {
@@ -349,10 +349,11 @@ fn topology_26_recovered_region_keeps_its_replicas_and_skips_incarnations() {
 }
 
 #[test]
-fn regions_wait_for_protocol_8_and_use_format_7() {
+fn regions_begin_with_protocol_8_and_use_format_7() {
     let old = Topology::bootstrap(origin(1)).limited_to(7);
     assert_eq!(old.to_snapshot()[0], 6);
-    let (proposer, number, feature) = (node(0x77), 1, Feature::Regions);
+    assert_refused_in_replay(7, name(1, "eu"), 9);
+    let (proposer, number) = (node(0x77), 1);
     let id = CommandId { proposer, number };
     for (command, fields) in [
         (name(1, "eu"), &b"\x46\x01\0\0\0\0\0\0\0\x02\0\0\0eu"[..]),
@@ -368,8 +369,6 @@ fn regions_wait_for_protocol_8_and_use_format_7() {
             b"\x01\x04\0\0\0\0\0\0\0\xff\xff\xff\xff\x02\0\0\0us\x02\0\0\0n4",
         ),
     ] {
-        let refused = old.check_supported(&command);
-        assert_eq!(refused, Err(Refused::NotUpgraded { feature }));
         let request = Request { id, command };
         let bytes = request.to_bytes();
         let start = [b"\x07\x77\0\0\0\0\0\0\0\x01", fields].concat();

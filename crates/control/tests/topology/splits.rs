@@ -1,12 +1,11 @@
 //! The commands of splits and merges, their races with each other and with an accepted loss, and their format.
 
 use ringwood_control::topology::{
-    AbortReason, Command, Feature, Generation, GroupId, HASH_DEPTH_MAX, Refused, SplitRefusal,
-    Topology,
+    AbortReason, Command, Generation, GroupId, HASH_DEPTH_MAX, SplitRefusal, Topology,
 };
 use ringwood_types::{ClusterId, NamespaceId};
 
-use super::cluster::{Cluster, P0, node, origin};
+use super::cluster::{Cluster, P0, assert_refused_in_replay, node};
 
 const NAMESPACE: NamespaceId = NamespaceId::new(9);
 
@@ -112,15 +111,8 @@ fn spans_2_late_commands_affect_no_other_split() {
 }
 
 #[test]
-fn split_checks_the_gate_the_boundary_and_the_depth() {
-    let (old, feature) = (
-        Topology::bootstrap(origin(4)).limited_to(12),
-        Feature::Splits,
-    );
-    assert_eq!(
-        old.check_supported(&begin(0, None)),
-        Err(Refused::NotUpgraded { feature })
-    );
+fn split_checks_the_protocol_the_boundary_and_the_depth() {
+    assert_refused_in_replay(12, begin(0, None), 17);
     let mut ranged = after([begin(0, Some("m")), finish(1)]);
     for boundary in [
         None,
@@ -260,14 +252,7 @@ fn spans_4_only_adjacent_ranges_merge_and_two_shards_remain() {
     ] {
         assert_eq!(cluster.refuses(command), SplitRefusal::Unmergeable.into());
     }
-    let (old, feature) = (
-        Topology::bootstrap(origin(4)).limited_to(13),
-        Feature::Merges,
-    );
-    assert_eq!(
-        old.check_supported(&merge(1, 3)),
-        Err(Refused::NotUpgraded { feature })
-    );
+    assert_refused_in_replay(13, merge(1, 3), 22);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringwood_control::topology::{
-    Command, CommandId, Feature, IssuerHash, Refused, Request, Role, TOKEN_PREFIX_LEN_MAX,
-    TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens, Topology,
+    Command, CommandId, IssuerHash, Refused, Request, Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX,
+    Token, TokenHash, TokenRefusal, TokenScope, Tokens, Topology,
 };
 use ringwood_types::{ClusterId, NamespaceId};
 
@@ -137,18 +137,10 @@ fn tokens_2_dropping_a_namespace_revokes_its_tokens() {
 }
 
 #[test]
-fn tokens_wait_for_protocol_7_and_survive_quorum_recovery() {
-    let old = Topology::bootstrap(origin(1)).limited_to(6);
-    let feature = Feature::Tokens;
-    for command in [create(admin("root", 1)), revoke("root")] {
-        let refused = old.check_supported(&command);
-        assert_eq!(refused, Err(Refused::NotUpgraded { feature }));
-    }
-    assert_eq!(old.to_snapshot()[0], 5);
-
+fn tokens_survive_quorum_recovery() {
     let tokens = Arc::new(Tokens::from_records(vec![admin("root", 1)]).unwrap());
     let first = Topology::bootstrap(origin(1)).with_tokens(tokens);
-    let recovered = (first.limited_to(6)).survived_by(node(1), ClusterId::new(2), 1, 0);
+    let recovered = first.survived_by(node(1), ClusterId::new(2), 1, 0);
     let stored = Topology::from_snapshot(&recovered.unwrap().to_snapshot()).unwrap();
     assert_eq!(names(&stored), ["root"]);
 }
@@ -222,18 +214,9 @@ fn certificate_has_at_most_one_token() {
 }
 
 #[test]
-fn token_for_a_certificate_waits_for_protocol_16_and_has_a_stable_format() {
+fn token_for_a_certificate_has_a_stable_format() {
     let token = certified(admin("root", 2), "cn");
-    let command = create(token.clone());
-    let old = Topology::bootstrap(origin(1)).limited_to(15);
-    let feature = Feature::ClientCertificates;
-    assert_eq!(
-        old.check_supported(&command),
-        Err(Refused::NotUpgraded { feature })
-    );
-    let tokens = Arc::new(Tokens::from_records(vec![token]).unwrap());
-    let founded = Topology::bootstrap(origin(1)).with_tokens(tokens);
-    assert!(founded.limited_to(15).supports(feature));
+    let command = create(token);
 
     let id = CommandId {
         proposer: node(0x77),
@@ -286,7 +269,7 @@ fn tokens_4_certificate_gets_the_token_of_its_nearest_issuer() {
 }
 
 #[test]
-fn token_with_an_issuer_waits_for_protocol_17_and_has_a_stable_format() {
+fn token_with_an_issuer_has_a_stable_format() {
     let token = bound("root", 2, "cn", 0xab);
     let text = format!("sha256:{}", "ab".repeat(32));
     assert_eq!(token.issuer.unwrap().to_string(), text);
@@ -297,16 +280,7 @@ fn token_with_an_issuer_waits_for_protocol_17_and_has_a_stable_format() {
             Err(TokenRefusal::InvalidIssuer)
         );
     }
-    let command = create(token.clone());
-    let feature = Feature::CertificateIssuers;
-    let old = Topology::bootstrap(origin(1)).limited_to(16);
-    assert_eq!(
-        old.check_supported(&command),
-        Err(Refused::NotUpgraded { feature })
-    );
-    let tokens = Arc::new(Tokens::from_records(vec![token]).unwrap());
-    let founded = Topology::bootstrap(origin(1)).with_tokens(tokens);
-    assert!(founded.limited_to(16).supports(feature));
+    let command = create(token);
 
     let id = CommandId {
         proposer: node(0x77),

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use ringwood_control::topology::{
-    Command, CommandId, Feature, GROUPS_MAX, Generation, Refused, RemovalCause, Request, Topology,
-    Trash, TrashStep,
+    Command, CommandId, GROUPS_MAX, Generation, Refused, RemovalCause, Request, Topology, Trash,
+    TrashStep,
 };
 use ringwood_types::NamespaceId;
 
-use super::cluster::{Cluster, node};
+use super::cluster::{Cluster, assert_refused_in_replay, node};
 use crate::chance::Chance;
 
 pub fn set_period(period_ms: u64) -> Command {
@@ -57,22 +57,12 @@ fn entries(cluster: &Cluster) -> Vec<NamespaceId> {
 }
 
 #[test]
-fn trash_is_off_until_it_is_set_and_needs_the_upgrade() {
+fn trash_is_off_until_it_is_set_and_in_a_replay_before_protocol_16() {
     let mut cluster = Cluster::new(1);
     let id = create_and_drop(&mut cluster, 1);
     assert_eq!(cluster.topology.namespaces().get(id), None);
     assert_eq!(cluster.topology.find_register(Trash::REGISTER), None);
-
-    cluster.must(set_period(1));
-    let old = cluster.topology.clone().limited_to(15);
-    assert_eq!(old.trash(), Trash::default());
-    let feature = Feature::Trash;
-    assert_eq!(
-        old.check_supported(&set_period(1)),
-        Err(Refused::NotUpgraded { feature })
-    );
-    create_and_drop(&mut cluster, 0);
-    assert!(cluster.topology.limited_to(15).supports(feature));
+    assert_refused_in_replay(15, set_period(1), 90);
 }
 
 #[test]

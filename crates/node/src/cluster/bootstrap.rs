@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use ringwood_control::NodeInfo;
 use ringwood_control::proposals::Proposals;
 use ringwood_control::topology::{
-    BASELINE_PROTOCOL, Command, CommandId, Generation, NewNode, NodeRole, NodeState, Request,
-    Settings, Topology,
+    Command, CommandId, Generation, NewNode, NodeRole, NodeState, Request, Settings, Topology,
 };
 use ringwood_lsm::{Batch, Durability, Keyspace};
 use ringwood_protocol::Time;
@@ -168,9 +167,7 @@ impl Cluster {
         if let Some(value) = system.get(&register_key(EtcdRevisions::REGISTER))? {
             first = first.with_register(EtcdRevisions::REGISTER, &value);
         }
-        if first.protocol() > BASELINE_PROTOCOL {
-            first = node.with_own_demands(first, boot_id);
-        }
+        let first = node.with_own_demands(first, boot_id);
         Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
     }
 

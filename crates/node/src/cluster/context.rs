@@ -43,6 +43,12 @@ impl Context {
         self.metadata.topology()?.node(node)
     }
 
+    /// Returns whether the applied topology is below the floor. It can also be an early state in the replay of
+    /// a cluster that has since been raised.
+    pub(super) fn is_below_floor(&self) -> bool {
+        (self.metadata.topology()).is_some_and(topology::Topology::is_below_floor)
+    }
+
     /// Returns the name of a node for log messages, or its id if the topology does not list it.
     pub(super) fn name_of(&self, node: NodeId) -> String {
         (self.member(node)).map_or_else(|| node.to_string(), |member| member.name.clone())

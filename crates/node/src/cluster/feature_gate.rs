@@ -2,20 +2,19 @@
 //! recorded version decides which features are available.
 //!
 //! While the recorded version is below its own, the leader asks the members for theirs. A member of
-//! an earlier release does not understand the request, so it holds the version back. So does a
-//! member that is down or permanently failed, because it could return with an earlier release.
+//! the previous release holds the version back. So does a member that is down or permanently failed,
+//! because it could return with that release.
+//!
+//! A version below the floor is raised without asking, by the steps of `node::upgrade`.
 //!
 //! # Invariants
-//! - `gate-1`: the leader appends the raise only if every member has just reported the version for
-//!   its registered boot, and every earlier entry is applied. The command is never queued or
+//! - `gate-1`: the leader appends a raise above the floor only if every member has just reported the
+//!   version for its registered boot, and every earlier entry is applied. The command is never queued or
 //!   forwarded, so no join or restart can come between this check and the entry.
 //! - `gate-2`: no earlier release serves after the raise. A member that is downgraded after its
 //!   report must apply its new boot before it serves. That entry follows the raise, which the member
 //!   cannot decode. Peers also refuse its connections, and a data directory that has applied the
-//!   raise has a node format that earlier releases refuse. Protocol 11 changes no stored format, so
-//!   only the refusal of connections keeps release 0.11.0 out. Protocol 16 changes only the node
-//!   format, so release 0.17.0 can decode the raise. Peers refuse such a member, and its directory
-//!   has no key index that it could leave out of date.
+//!   raise has a node format that earlier releases refuse.
 //! - `gate-3`: no raise follows an upgrade hold in the log until the hold is lifted. A member that is
 //!   configured to hold upgrades allows no raise until it has applied a hold or the end of one.
 
@@ -23,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_control::topology::{
-    BASELINE_PROTOCOL, Command, Node, NodeState, Release, Topology, UpgradeState,
+    Command, FLOOR_PROTOCOL, Node, NodeState, Release, Topology, UpgradeState,
 };
 use ringwood_protocol::Time;
 use ringwood_types::NodeId;
@@ -33,6 +32,7 @@ use super::interface::Effect;
 use super::message::VersionReport;
 use super::outbox::PendingRpc;
 use crate::identity::NodeFormat;
+use crate::node::upgrade::next_cluster_step;
 
 /// The time between two rounds of requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +48,18 @@ pub(super) struct FeatureGate {
 }
 
 impl FeatureGate {
+    /// INVARIANT floor-2: appends the next step towards the floor, whichever members are down. This node must
+    /// be the leader.
+    pub(super) fn raise_to_floor(cx: &mut Context, now: Time) {
+        let status = cx.metadata.status();
+        // An uncommitted entry may be the previous step.
+        if status.commit == status.last
+            && let Some(command) = cx.metadata.topology().and_then(next_cluster_step)
+        {
+            cx.append_once(now, command);
+        }
+    }
+
     /// Raises the version if all members allow it, or else polls them. This node must be the
     /// leader, and `own` is its report.
     pub(super) fn tick(&mut self, cx: &mut Context, now: Time, own: VersionReport) {
@@ -110,21 +122,18 @@ impl FeatureGate {
     }
 
     /// INVARIANT gate-3: returns the version that this node reports to the leader. It is the
-    /// baseline, which allows no raise, while the topology lacks the hold that this node is
+    /// floor, which allows no raise, while the topology lacks the hold that this node is
     /// configured with.
     pub(super) fn offered_version(cx: &Context) -> u16 {
         match lacks_configured_hold(cx) {
-            true => BASELINE_PROTOCOL,
+            true => FLOOR_PROTOCOL,
             false => Release::NEWEST.protocol,
         }
     }
 
     /// Proposes the hold that this node's configuration asks for, if it is missing.
     pub(super) fn propose_configured_hold(cx: &mut Context, now: Time) {
-        // Without a recorded version, a member may be unable to decode a register. This node's report
-        // then holds the version back by itself.
         if let Some(topology) = cx.metadata.topology()
-            && topology.protocol() > BASELINE_PROTOCOL
             && lacks_configured_hold(cx)
         {
             let protocol = topology.protocol();
@@ -133,20 +142,20 @@ impl FeatureGate {
         }
     }
 
-    /// INVARIANT gate-2: upgrades the node format once the topology records a version. An earlier
+    /// INVARIANT gate-2, floor-3: raises the node format to that of the recorded version. An earlier
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(cx: &Context) {
-        let format = match cx.metadata.topology() {
-            Some(one) if one.protocol() > BASELINE_PROTOCOL => {
-                NodeFormat::of_protocol(one.protocol())
-            }
-            _ => return,
+        let Some(topology) = cx.metadata.topology().filter(|one| !one.is_below_floor()) else {
+            return;
         };
-        if let Err(error) = cx.node.shared.upgrade_format(format) {
-            tracing::warn!(
+        let node = &cx.node.shared;
+        match node.raise_format(NodeFormat::of_protocol(topology.protocol())) {
+            // INVARIANT journal-4: the releases that would ignore the journal now refuse the store.
+            Ok(()) => node.store.enable_journal(),
+            Err(error) => tracing::warn!(
                 %error,
                 "cannot upgrade the format of the data directory; retrying at the next topology change"
-            );
+            ),
         }
     }
 }

@@ -60,7 +60,7 @@ pub struct VersionRequest;
 /// The newest version of the peer protocol that a running node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionReport {
-    /// The version. It is the baseline while the node waits for its configured upgrade hold.
+    /// The version. It is the floor while the node waits for its configured upgrade hold.
     pub newest: u16,
     /// The boot id of the reporting process.
     pub start: u64,

@@ -135,11 +135,7 @@ impl Placer {
 impl Reconciler {
     /// Creates the state of a node that starts with `topology`.
     pub(super) fn new(topology: Option<&Topology>) -> Self {
-        let is_new = |one: &Topology| {
-            one.epoch() == Epoch::new(1)
-                && one.nodes().count() > 1
-                && one.supports(Feature::SpaceReports)
-        };
+        let is_new = |one: &Topology| one.epoch() == Epoch::new(1) && one.nodes().count() > 1;
         Self {
             is_founding: topology.is_some_and(is_new),
             ..Self::default()

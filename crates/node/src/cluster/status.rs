@@ -14,6 +14,7 @@ use super::message::VersionReport;
 use super::report::NodeReport;
 use super::rollback_check::StartupBlocker;
 use crate::anti_entropy::progress::RepairBacklog;
+use crate::identity::NodeFormat;
 
 impl Cluster {
     /// Returns the id of this node.
@@ -43,6 +44,14 @@ impl Cluster {
             newest: FeatureGate::offered_version(&self.cx),
             start: self.registration.boot_ids().current(),
         }
+    }
+
+    /// Returns whether this member's cluster is not known to have reached the floor. The member must then refuse
+    /// peers of the previous release, which may still be connected to older ones.
+    #[must_use]
+    pub fn awaits_floor(&self) -> bool {
+        let is_raised = self.topology().is_some_and(|one| !one.is_below_floor());
+        !is_raised && !self.cx.node.shared.format.has_reached(NodeFormat::FLOOR)
     }
 
     /// Returns the latest committed topology that this node has applied, if it has received one.

@@ -5,6 +5,7 @@
 //! values that the node computes from a policy.
 
 mod fields;
+mod mode_change;
 mod protection;
 mod row;
 #[cfg(test)]
@@ -16,9 +17,7 @@ use std::time::Duration;
 
 use ringwood_control::topology::{Feature, Generation, HASH_DEPTH_MAX};
 
-use fields::{
-    HISTORY_SECONDS_DEFAULT, HISTORY_SECONDS_MAX, SHARDS_MAX_DEFAULT, SPLIT_BYTES_DEFAULT,
-};
+use fields::{HISTORY_SECONDS_DEFAULT, SHARDS_MAX_DEFAULT, SPLIT_BYTES_DEFAULT};
 pub use fields::{Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use protection::Weakening;
 pub use row::{FieldAccess, FieldChange, FieldKind, FieldScope, PolicyField};
@@ -69,7 +68,7 @@ impl Policy {
     pub fn history(&self) -> Duration {
         let history = self.history_seconds.unwrap_or(HISTORY_SECONDS_DEFAULT);
         let window = self.keep_changes_seconds.unwrap_or(0);
-        Duration::from_secs(history.max(window.min(HISTORY_SECONDS_MAX)))
+        Duration::from_secs(history.max(window))
     }
 
     /// Returns the window of the change feed, if the policy sets one.
@@ -98,12 +97,7 @@ impl Policy {
 
     /// Returns the features that a node needs to decode the policy.
     pub fn features(&self) -> impl Iterator<Item = Feature> {
-        let levels = [self.read_consistency, self.write_consistency];
-        let has_regions = levels.contains(&Some(DefaultLevel::EachQuorum));
-        let features = self.fields_in_use().filter_map(|field| field.feature);
-        let has_windows = self.conflicts.counts() && self.default_ttl.is_some();
-        let features = features.chain(has_windows.then_some(Feature::ExpiringCounters));
-        features.chain(has_regions.then_some(Feature::Regions))
+        self.fields_in_use().filter_map(|field| field.feature)
     }
 
     /// Returns the size in bytes at which the shards refuse to grow.

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_protocol::intents::await_removal;
 use ringwood_protocol::intents::delivery::{Deliveries, IntentQueue};
 use ringwood_protocol::intents::floor::Collector;
@@ -36,8 +35,6 @@ pub(crate) struct IntentState {
     pub(crate) stored_view: ArcSwapOption<View>,
     /// Whether the catalog has the same namespace `default` as the topology of the stored view.
     pub(crate) has_stored_default: AtomicBool,
-    /// See [`Intents::allow_multi_value`](crate::Intents::allow_multi_value).
-    pub(crate) is_lww_only: AtomicBool,
     schedule: Mutex<Schedule>,
 }
 
@@ -83,12 +80,6 @@ impl NodeInner {
         self.view.load_full().or_else(stored)
     }
 
-    /// Returns whether this node may turn multi-value writes into intents.
-    pub(crate) fn takes_multi_value_intents(&self) -> bool {
-        !self.intents.is_lww_only.load(Ordering::Relaxed)
-            && (self.intent_view()).is_some_and(|view| view.supports(Feature::OwnerlessSiblings))
-    }
-
     /// Returns the queues that may have intents here, except those that [`await_removal`].
     pub(crate) fn queues_to_deliver(&self, view: &View) -> Vec<IntentQueue> {
         let mut queues = self.hints.intents.queues();
@@ -116,10 +107,7 @@ impl NodeInner {
         consistency: Consistency,
     ) -> Option<ReplicaTargets> {
         let is_sloppy = consistency.sloppy.unwrap_or(namespace.policy().sloppy);
-        let is_supported =
-            !namespace.policy().conflicts.keeps_siblings() || self.takes_multi_value_intents();
-        self.intent_targets(partition)
-            .filter(|_| is_sloppy && is_supported)
+        self.intent_targets(partition).filter(|_| is_sloppy)
     }
 
     /// Returns the replicas of a partition in [`NodeInner::intent_view`], with their health.

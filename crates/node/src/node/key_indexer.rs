@@ -21,14 +21,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, is_in_trash};
+use ringwood_control::topology::is_in_trash;
 use ringwood_types::NamespaceId;
 
 use self::build::Build;
 use self::sweep::Sweep;
 use super::{Node, NodeInner};
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::namespace::Namespace;
 use crate::storage::key_index::{KeyIndex, KeyIndexMode};
 use crate::storage::{PartitionStore, namespace_range};
@@ -187,7 +186,7 @@ impl KeyIndexer {
             indexes.demand().clear();
         }
         if indexes.mode == KeyIndexMode::Never
-            || !node.supports(Feature::KeyIndex)
+            || !node.placement().is_known()
             || store.db().is_disk_full()
         {
             return Ok(());
@@ -202,13 +201,12 @@ impl KeyIndexer {
             needed.retain(|one| large.contains(&one.id()) || is_scanned(one.id()));
         }
         for namespace in needed {
-            node.raise_format(NodeFormat::of(Feature::KeyIndex))?;
             indexes.create(namespace.id())?;
             indexes.demand().remove(&namespace.id());
             tracing::info!(
                 namespace = namespace.name(),
                 namespace_id = %namespace.id(),
-                "building a key index for scans; releases before 0.18.0 cannot open this data directory"
+                "building a key index for scans"
             );
         }
         Ok(())

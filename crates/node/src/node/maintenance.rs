@@ -42,6 +42,12 @@ impl Maintenance<'_> {
         if let Err(error) = self.shared.hints.expire(store.majority.for_deletion(now)) {
             tracing::warn!(%error, "failed to drop expired hints");
         }
+        // A start on a full disk may have failed to raise the format.
+        if self.shared.is_standalone()
+            && let Err(error) = self.shared.raise_standalone_format()
+        {
+            tracing::debug!(%error, "cannot upgrade the format; the next sweep tries again");
+        }
         self.fold_journal();
         self.take_checkpoints();
         self.review_holds();

@@ -5,15 +5,15 @@
 //! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
 //! The first key index adds another.
 
+pub(crate) mod boots;
 mod checkpoint;
 mod damage;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use ringwood_control::topology::Feature;
 use ringwood_lsm::{
     Batch, Db, Durability, Error, ExpiryFilter, Keyspace, KeyspaceOptions, OpenReport,
 };
@@ -33,7 +33,7 @@ use super::statistics::Counters;
 use super::tokens::TokenTable;
 use super::traffic::Traffic;
 use super::trash::LocalTrash;
-use super::upgrade_hold::UpgradeHold;
+use super::upgrade::UpgradeHold;
 use super::uploads::Uploads;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
@@ -41,7 +41,7 @@ use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
-use crate::identity::{FormatUpgrades, Identity, NodeFormat};
+use crate::identity::{FormatUpgrades, Identity};
 use crate::namespace::Mode;
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
@@ -177,7 +177,7 @@ impl Node {
         let protections = LocalProtections::load(&system, config.protections)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
-        let has_shards = (catalog.list().iter()).any(|one| one.policy().is_strong());
+        let format = FormatUpgrades::load(&system)?;
         let node = Self {
             shared: Arc::new(NodeInner {
                 hints,
@@ -204,11 +204,12 @@ impl Node {
                 read_rounds: ReadRounds::default(),
                 hot_cache: HotCache::default(),
                 disk_marks,
+                boots: OnceLock::new(),
                 admitted_peers: Default::default(),
                 active_members: Default::default(),
                 handed_over_epoch: AtomicU64::new(u64::MAX),
                 view_protocol: AtomicU32::new(u32::MAX),
-                upgrade_hold: UpgradeHold::new(config.hold_upgrade, config.previous_release),
+                upgrade_hold: UpgradeHold::new(config.hold_upgrade),
                 protections,
                 view_lock: Mutex::default(),
                 catalog,
@@ -218,7 +219,7 @@ impl Node {
                 traffic: Traffic::default(),
                 uploads: Uploads::default(),
                 identity,
-                format: FormatUpgrades::default(),
+                format,
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
                 founding_mode: config.default_mode,
@@ -235,19 +236,18 @@ impl Node {
                 random: config.engine.random,
             }),
         };
+        node.shared.store.enable_direct_chunks();
         if is_standalone {
             node.open_standalone_protections()?;
+            // A node must start on a full disk. The periodic sweep raises the format once there is space.
+            if let Err(error) = node.raise_store_to_floor() {
+                tracing::warn!(%error, "cannot upgrade the data directory of an old release yet");
+            }
         }
         node.open_upgrade_hold()?;
-        // A node must start on a full disk. Earlier releases cannot decode the record of a shard with
-        // unflushed state, so they never serve such state, whatever the node format.
-        if is_standalone
-            && has_shards
-            && let Err(error) = node
-                .shared
-                .upgrade_format_for_shards(NodeFormat::of(Feature::BatchedLog))
-        {
-            tracing::warn!(%error, "cannot upgrade the format of the data directory; retrying at the next start");
+        // ORDER: the hold decides which features the shards use.
+        if is_standalone && let Err(error) = node.shared.raise_standalone_format() {
+            tracing::warn!(%error, "cannot upgrade the format of the data directory yet");
         }
         Ok(node)
     }
@@ -324,12 +324,12 @@ fn load_or_create_identity(
     }
     let identity = Identity::generate(config);
     let mut batch = Batch::new();
-    let (mode, format) = match (config.default_mode, &config.joins) {
-        (Mode::Strong, None) => (Mode::Strong, NodeFormat::of(Feature::StrongDefault)),
+    let mode = match config.joins {
+        None => config.default_mode,
         // A member takes its namespaces from the topology.
-        _ => (Mode::Eventual, NodeFormat::FIRST),
+        Some(_) => Mode::Eventual,
     };
-    identity.store(system, &mut batch, format)?;
+    identity.store(system, &mut batch)?;
     if let Some((welcome, start)) = config.joins.iter().find_map(|joins| joins.welcome.as_ref()) {
         welcome.store(system, &mut batch)?;
         BootIds::put_first(db, system, &mut batch, *start, welcome.generation)?;

@@ -14,7 +14,7 @@ use ringwood_control::topology::{
 use ringwood_lsm::Batch;
 use ringwood_types::NamespaceId;
 
-use super::trash::LocalTrash;
+use super::trash::{LocalTrash, Swap};
 use super::{Node, registers};
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
@@ -51,6 +51,8 @@ pub enum StagingRequest {
         /// Whether the tokens of that namespace pass to this one. Otherwise they are revoked.
         keeps_tokens: bool,
     },
+    /// Ends a change of mode. See [`Node::swap_step`].
+    Swap(Swap),
 }
 
 /// One namespace of a [`StagingRequest`].
@@ -120,39 +122,17 @@ impl Node {
                 let mut step = self.undrop_step(topology, *id, name, *replaces)?;
                 if *keeps_tokens {
                     step = step.keeping_tokens();
-                    self.require(step.feature())?;
                 }
                 StagingStep::Trash { step }
             }
+            StagingRequest::Swap(swap) => StagingStep::Trash {
+                step: self.swap_step(topology, *swap)?,
+            },
             StagingRequest::Discard | StagingRequest::DropReplaced => StagingStep::Discard,
-            // During an upgrade, such a restore only adds a copy under an unused name.
-            StagingRequest::Keep(_) if !self.supports(Feature::GuardedRestores) => {
-                StagingStep::Discard
-            }
             StagingRequest::Keep(names) => StagingStep::Keep {
                 names: names.clone(),
             },
         })
-    }
-
-    /// Raises the format of the data directory, so that no earlier release continues a restore that uses
-    /// hidden namespaces.
-    ///
-    /// # Errors
-    /// As [`require`](Self::require), or the errors of a synced write.
-    pub fn enable_staging(&self) -> Result<(), NodeError> {
-        self.require(Feature::StagedRestores)?;
-        self.raise_format(NodeFormat::of(Feature::StagedRestores))
-    }
-
-    /// Like [`enable_staging`](Self::enable_staging), for a restore that release 0.17.0 would continue as
-    /// an overwrite.
-    ///
-    /// # Errors
-    /// As [`enable_staging`](Self::enable_staging).
-    pub fn enable_guarded_restores(&self) -> Result<(), NodeError> {
-        self.require(Feature::GuardedRestores)?;
-        self.raise_format(NodeFormat::of(Feature::GuardedRestores))
     }
 
     /// Durably applies `request` on a standalone node, and sets a local register in the same batch. Blocks
@@ -167,7 +147,6 @@ impl Node {
         register: &str,
         value: &[u8],
     ) -> Result<Result<(), Refused>, NodeError> {
-        self.enable_staging()?;
         self.change_topology_locally(Some((register, value)), &|before| {
             let step = self.staging_step(&before, request)?;
             Ok(before.after_staging(&step))
@@ -198,21 +177,17 @@ impl Node {
                 batch.put(store.system().id(), &registers::key_of(name), value)?;
             }
             let trash = after.trash();
-            if !trash.entries.is_empty() {
-                // An earlier release would discard the entries at the end of a restore.
-                self.raise_format(NodeFormat::of(Feature::Trash))?;
-            }
             if after.supports(Feature::GenerationFloors) {
                 // An earlier release would leave the stored floors behind its own drops.
                 self.raise_format(NodeFormat::of(Feature::GenerationFloors))?;
             }
-            // An undrop sets fields of the policy that an earlier release may not know.
+            // A policy may have fields that the previous release does not know.
             let policies = after
                 .namespaces()
                 .iter()
                 .map(|one| catalog::decode(&one.policy));
             for policy in policies.flatten() {
-                (policy.features()).try_for_each(|one| self.raise_format(NodeFormat::of(one)))?;
+                self.shared.raise_format_for(&policy)?;
             }
             if trash != **self.shared.trash.stored.load() {
                 LocalTrash::put(store.system(), &mut batch, &trash)?;

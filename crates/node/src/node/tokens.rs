@@ -31,7 +31,6 @@ use sha2::{Digest, Sha256};
 
 use super::{Node, NodeInner};
 use crate::error::{NodeError, OpenError};
-use crate::identity::NodeFormat;
 use crate::namespace::Namespace;
 use crate::storage::catalog::{self, Catalog};
 
@@ -150,8 +149,7 @@ impl<'a> TokenRegistry<'a> {
         lock(&self.shared.tokens.listeners).push(Box::new(listener));
     }
 
-    /// Durably adds a token to a standalone node. Earlier releases refuse the data directory
-    /// afterwards.
+    /// Durably adds a token to a standalone node.
     ///
     /// # Errors
     /// [`NodeError::Token`], [`NodeError::NoSuchNamespace`], [`NodeError::NoView`] on a cluster
@@ -167,9 +165,8 @@ impl<'a> TokenRegistry<'a> {
             {
                 return Err(catalog::no_such(&scope.namespace));
             }
-            let format = NodeFormat::of(token.feature());
             tokens.insert(token)?;
-            Ok(self.shared.upgrade_format(format)?)
+            Ok(())
         })
     }
 

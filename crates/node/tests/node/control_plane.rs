@@ -5,6 +5,7 @@ mod coordinators;
 mod departures;
 mod empty_disks;
 mod feature_gate;
+mod floor;
 mod maintenance;
 mod protections;
 mod regions;

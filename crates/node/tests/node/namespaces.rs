@@ -8,13 +8,11 @@ use ringwood_control::topology::{self, Generation};
 use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    Cluster, ConflictPolicy, DEFAULT_NAMESPACE as NS, DefaultLevel, Mode, Node, NodeError, Outcome,
-    Policy, PolicyChange, Request,
+    Cluster, ConflictPolicy, DEFAULT_NAMESPACE as NS, Mode, Node, NodeError, Outcome, Policy,
+    PolicyChange, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::view::View;
-use ringwood_strong::client::Request::Transact;
-use ringwood_strong::model::{Operation, Transaction};
 use ringwood_types::NamespaceId;
 
 use crate::builders::{batch_request, delete_request, get_request, put_request, scan_all};
@@ -392,48 +390,6 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
     ));
 }
 
-#[test]
-fn first_default_level_upgrades_the_node_format() {
-    let has_new_format = |world: &World| {
-        let system = world.node().engine().keyspace("system").unwrap();
-        let identity = system.get(b"identity").unwrap().unwrap();
-        identity.starts_with(br#"{"format":2,"#)
-    };
-    let policy = Policy {
-        read_consistency: Some(DefaultLevel::One),
-        ..Policy::default()
-    };
-    let world = World::new();
-    let admin = world.node().namespace_admin();
-    admin.create("plain", Policy::default()).unwrap();
-    admin.create("plain", policy.clone()).unwrap_err();
-    assert!(!has_new_format(&world));
-    admin.create("levels", policy).unwrap();
-    assert!(has_new_format(&world.after_power_cut(0)));
-
-    let world = World::new();
-    let change = PolicyChange {
-        write_consistency: Some(Some(DefaultLevel::All)),
-        ..PolicyChange::default()
-    };
-    world.node().namespace_admin().update(NS, &change).unwrap();
-    assert!(has_new_format(&world.after_power_cut(0)));
-}
-
-#[test]
-fn default_level_each_quorum_upgrades_the_node_format_to_6() {
-    let world = World::new();
-    let change = PolicyChange {
-        read_consistency: Some(Some(DefaultLevel::EachQuorum)),
-        ..PolicyChange::default()
-    };
-    world.node().namespace_admin().update(NS, &change).unwrap();
-    let world = world.after_power_cut(0);
-    let system = world.node().engine().keyspace("system").unwrap();
-    let identity = system.get(b"identity").unwrap().unwrap();
-    assert!(identity.starts_with(br#"{"format":6,"#));
-}
-
 fn strong(shards: u32) -> Policy {
     Policy {
         mode: Mode::Strong,
@@ -465,48 +421,6 @@ fn standalone_groups_survive_a_restart_and_become_those_of_a_new_cluster() {
     let cluster = Cluster::open(world.node(), site(0), Time::ZERO).unwrap();
     let view = View::new(cluster.topology().unwrap());
     assert_eq!(view.groups(before.me.node).unwrap(), before);
-}
-
-#[test]
-fn strong_namespace_raises_the_node_format_for_good() {
-    let world = World::new();
-    world.create("locks", strong(1));
-    let with_level = Policy {
-        read_consistency: Some(DefaultLevel::One),
-        ..Policy::default()
-    };
-    world.create("cache", with_level);
-    let world = world.after_power_cut(0);
-    let system = world.node().engine().keyspace("system").unwrap();
-    let identity = system.get(b"identity").unwrap().unwrap();
-    assert!(identity.starts_with(br#"{"format":8,"#));
-
-    // The directory of an earlier release gets the format when the node starts.
-    let earlier = String::from_utf8_lossy(&identity).replacen('8', "3", 1);
-    let synced = ringwood_lsm::Durability::Synced;
-    system.put(b"identity", earlier.as_bytes(), synced).unwrap();
-    let world = world.after_power_cut(0);
-    let system = world.node().engine().keyspace("system").unwrap();
-    assert_eq!(system.get(b"identity").unwrap().unwrap()[..], identity[..]);
-}
-
-#[test]
-fn first_strong_write_with_a_deadline_raises_the_node_format() {
-    let world = World::new();
-    let namespace = world.create("locks", strong(1));
-    let plain = Transaction::of(Operation::put("k".into(), "v".into()));
-    for (transaction, format) in [
-        (plain.clone(), 8),
-        (plain.with_idempotency_key("i".into()), 12),
-    ] {
-        world
-            .node()
-            .prepare_strong(1, &namespace, Transact(transaction), None, Time::ZERO)
-            .unwrap();
-        let system = world.node().engine().keyspace("system").unwrap();
-        let identity = system.get(b"identity").unwrap().unwrap();
-        assert!(identity.starts_with(format!(r#"{{"format":{format},"#).as_bytes()));
-    }
 }
 
 #[test]

@@ -36,20 +36,14 @@ fn accepted_at(world: &cluster_world::World, at: usize) -> Option<String> {
     accepted(&world.machines[at].up.as_ref().unwrap().0)
 }
 
-fn node_format(node: &Node) -> u8 {
-    let system = node.engine().keyspace("system").unwrap();
-    system.get(b"identity").unwrap().unwrap()[br#"{"format":"#.len()] - b'0'
-}
-
 #[test]
-fn standalone_changes_survive_a_power_cut_and_raise_the_node_format() {
+fn standalone_changes_survive_a_power_cut() {
     let mut world = World::new();
     let refused = world.node().tokens().create(token("Not a name"));
     assert!(matches!(
         refused,
         Err(NodeError::Token(TokenRefusal::InvalidName))
     ));
-    assert_eq!(node_format(world.node()), 1);
     for name in ["a", "b"] {
         world.node().tokens().create(token(name)).unwrap();
     }
@@ -60,7 +54,6 @@ fn standalone_changes_survive_a_power_cut_and_raise_the_node_format() {
 
     world.crash(CrashMode::LoseAll);
     assert_eq!(accepted(world.node()).unwrap(), "b");
-    assert_eq!(node_format(world.node()), 5);
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub async fn join_call<Q: RpcRequest>(
 }
 
 /// Exchanges bootstrap statuses with the node at `address`. Returns `None` if that node is a member
-/// of a cluster. A member is not sent the poll, because it may run a release that has none.
+/// of a cluster. A member is not sent the poll.
 pub(crate) async fn poll_seed(
     address: &str,
     config: &PeerConfig,

@@ -34,7 +34,7 @@ use super::checks::tokens::{SPREADS_WITHIN, TokenHistory, tokens_must_spread};
 use super::planted;
 use super::state::Sim;
 use super::{Event, Message, OLD_PEER};
-use crate::member::{Member, Newcomer};
+use crate::member::Newcomer;
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
 use host::SimHost;
@@ -538,18 +538,6 @@ pub(super) fn apply_view(sim: &mut Sim, at: usize, life: u64) {
         check_contents(sim, at);
         sim.request_turn(at);
     }
-}
-
-/// Prepares member 0 to found a cluster of the previous release together with members 1 and 2,
-/// which must be asking to join.
-pub(super) fn prepare_old_cluster(sim: &mut Sim) -> ClusterParams {
-    sim.nodes[0].newcomer = Some(draw_newcomer(sim));
-    let founder = |member: &Member| {
-        let Newcomer { id, start } = member.newcomer.expect("it has not joined");
-        member.site.to_new_node(id, start)
-    };
-    let founders = sim.nodes[..3].iter().map(founder).collect();
-    sim.nodes[0].prepare_founding(founders)
 }
 
 fn draw_newcomer(sim: &Sim) -> Newcomer {

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_control::topology::Feature;
 use ringwood_node::{
     KeyLocation, KeyState, Node, Payload, PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead,
     QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord,
@@ -401,7 +400,7 @@ fn prepare_direct(sim: &mut Sim, node: &Node, op: OpId, key: u64, kind: Kind) ->
                 best,
                 level: sim.history.op(op).terms.level,
                 monotonic,
-                digests: node.supports(Feature::ConditionalReads),
+                digests: true,
                 deadline,
             };
             let tuning = read::Tuning::default();

@@ -5,6 +5,7 @@
 
 pub(super) mod damage;
 pub(super) mod membership;
+mod upgrade;
 
 use ringwood_env::Random;
 use ringwood_env::faulty::CrashMode;

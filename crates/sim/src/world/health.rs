@@ -1,7 +1,7 @@
 //! Determines whether the cluster is fully healthy, and describes what it lacks otherwise.
 
 use ringwood_control::topology::{
-    AutoRebalance, Command, Feature, NodeState, Partition, Region, RegionState, Settings, Topology,
+    AutoRebalance, Command, NodeState, Partition, Region, RegionState, Release, Settings, Topology,
 };
 use ringwood_node::Node;
 use ringwood_protocol::raft::Status;
@@ -124,7 +124,7 @@ pub(super) fn health_problem(sim: &Sim) -> Option<String> {
 /// Describes a change that the leader of a healthy cluster must still make by itself.
 pub(super) fn pending_change(sim: &Sim) -> Option<String> {
     let topology = sim.nodes.topology()?;
-    if sim.began > 0 && !topology.supports(Feature::AutoRebalance) {
+    if sim.began > 0 && topology.protocol() < Release::NEWEST.protocol {
         return Some("the protocol version is not raised".to_owned());
     }
     if topology.auto_rebalance() == AutoRebalance::Due {

@@ -7,7 +7,7 @@
 //! The operator also renews the generation of a strong namespace, as an undrop does. It does so even while the
 //! namespace serves, because a node with an outdated view can still write to a dropped one (`shard-renewal-3`).
 
-use ringwood_control::topology::{Command, Feature, Topology, TrashStep};
+use ringwood_control::topology::{Command, Topology, TrashStep};
 use ringwood_node::{Cluster, Node, Policy};
 use ringwood_types::NamespaceId;
 
@@ -157,9 +157,7 @@ fn on_random_node(
     let at = sim.random.index(sim.nodes.len());
     let node = sim.node(at)?;
     let cluster = &sim.nodes[at].in_cluster()?.cluster;
-    let topology = cluster
-        .topology()
-        .filter(|one| one.supports(Feature::Trash))?;
+    let topology = cluster.topology()?;
     build(&node, cluster, topology)
 }
 

@@ -19,7 +19,8 @@ pub enum Refusal {
     /// The nodes have no protocol version in common.
     #[error(
         "the refused node supports protocol version {refused} and the refusing node {refuser}; \
-         upgrade the older node, one release at a time"
+         upgrade the older node. Unless the cluster has finished its upgrade to the previous release, \
+         stop all of its nodes first"
     )]
     Versions {
         /// The versions that the refusing node supports.

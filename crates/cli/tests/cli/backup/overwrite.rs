@@ -205,22 +205,6 @@ fn staging_4_recovery_fails_the_restore_and_keeps_the_current_data() {
 }
 
 #[test]
-fn refused_overwrite_keeps_the_node_format() {
-    let site = Site::new();
-    let node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);
-    let is_raised = || {
-        let files = fs::read_dir(site.path("node")).unwrap();
-        let mut contents = files.filter_map(|file| fs::read(file.unwrap().path()).ok());
-        contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(r#"{"format":12"#))
-    };
-    site.back_up(&node);
-    let refused = node.run(&site.words(&format!("{OVERWRITE} -n default --as NO")));
-    assert!(refused.code != 0 && !is_raised());
-    site.run(&node, OVERWRITE);
-    assert!(is_raised());
-}
-
-#[test]
 fn context_from_before_the_restore_covers_no_restored_version() {
     let site = Site::new();
     let node = Server::start_with(&site.path("node"), &[FEW_PARTITIONS]);

@@ -1,18 +1,15 @@
 //! The upgrade hold through the command line. `cargo xtask upgrade-test` also runs the earlier release.
 
-use ringwood_control::topology::{Release, UpgradeState};
+use ringwood_control::topology::{FLOOR_PROTOCOL, Release, UpgradeState};
 use ringwood_node::{Node, NodeConfig};
 
 use super::{NODES, get_json, serves, start_copy, unpack};
 use crate::cluster::{free_address, wait_until};
 use crate::support::{Server, must};
 
-const PROTECT: [&str; 5] = ["namespace", "set", "default", "--protected", "true"];
-const REMEDY: &str = "ringwood cluster upgrade finish";
-
 #[test]
 #[ignore = "slow"]
-fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_until_all_can_finish() {
+fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_at_the_floor_until_all_can_finish() {
     let directory = tempfile::tempdir().unwrap();
     unpack("merges-0.16.0.tar.gz", directory.path());
     let peers = NODES.map(|_| free_address());
@@ -26,27 +23,24 @@ fn flag_on_one_member_holds_a_cluster_of_release_0_16_0_until_all_can_finish() {
     assert_ne!(refused.code, 0);
     refused.assert_stderr("n3. Upgrade, restart or remove them");
     nodes[2].restart();
-    assert_held_and_finish(&nodes[0], 14);
+    assert_held_and_finish(&nodes[0]);
 }
 
 #[test]
-fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
+fn standalone_node_keeps_its_hold_until_it_is_finished() {
     let (directory, node) = Server::temporary();
     node.stop();
-    // Set the hold as release 0.17.0 does.
+    // Without its register, the store looks like one of the previous release.
     let data = directory.path().join("data");
-    let mut config = NodeConfig::new(&data);
-    let created = Node::open(config.clone()).unwrap();
+    let config = NodeConfig::new(&data);
+    let created = Node::open(config).unwrap();
     created
         .set_local_register(UpgradeState::REGISTER, &[])
         .unwrap();
     created.close().unwrap();
-    config.hold_upgrade = true;
-    config.previous_release = Release::of(14);
-    Node::open(config).unwrap().close().unwrap();
     let mut node = Server::start_with(&data, &["--hold-upgrade"]);
     assert!(!node.log().contains("has no effect"));
-    assert_held_and_finish(&node, 14);
+    assert_held_and_finish(&node);
 
     // The command holds the next upgrade, and takes no feature away.
     let held = must(&node, "cluster upgrade hold");
@@ -54,8 +48,7 @@ fn standalone_node_keeps_an_earlier_hold_until_it_is_finished() {
     held.assert_stdout("but not to an earlier one");
     node.kill();
     node.restart();
-    assert!(state(&node).0);
-    node.run(&PROTECT).assert_ok();
+    assert_eq!(state(&node), (true, u64::from(Release::NEWEST.protocol)));
 }
 
 #[test]
@@ -66,41 +59,18 @@ fn new_store_is_not_held_at_its_first_restart() {
     assert!(!state(&node).0, "the restart has set a hold");
 }
 
-fn assert_held_and_finish(node: &Server, protocol: u64) {
+fn assert_held_and_finish(node: &Server) {
+    let protocol = u64::from(FLOOR_PROTOCOL);
     assert_eq!(state(node), (true, protocol));
     node.run(&["status"]).assert_stdout("Upgrades are held");
     assert_eq!(held_gauge(node), "1");
-    node.run(&PROTECT).assert_stderr(REMEDY);
-    node.run(&[
-        "namespace",
-        "create",
-        "kept",
-        "--mode=strong",
-        "--keep-versions=1h",
-    ])
-    .assert_stderr(REMEDY);
-    assert_etcd_import_is_refused(node);
     // On a loaded machine, a member may respond too late.
     wait_until("the upgrade is finished", || {
         node.run(&["cluster", "upgrade", "finish"]).code == 0
     });
     let (is_held, raised) = state(node);
     assert!(!is_held && raised > protocol);
-    node.run(&PROTECT).assert_ok();
     assert_eq!(held_gauge(node), "0");
-}
-
-/// With `NAMESPACE_EXISTS` instead, `import etcd` would drop a namespace that it cannot replace.
-fn assert_etcd_import_is_refused(node: &Server) {
-    node.run(&["namespace", "create", "moved", "--mode=strong"])
-        .assert_ok();
-    let request = ureq::put(format!("{}/v1/namespaces/moved/etcd-import", node.url));
-    let request = request.config().http_status_as_error(false).build();
-    let response = request
-        .content_type("application/json")
-        .send(r#"{"revision":"1"}"#);
-    let problem = response.unwrap().body_mut().read_to_string().unwrap();
-    assert!(problem.contains("UPGRADE_REQUIRED"), "{problem}");
 }
 
 fn held_gauge(node: &Server) -> String {
@@ -113,7 +83,7 @@ fn held_gauge(node: &Server) -> String {
 }
 
 /// Returns whether upgrades are held, and the recorded protocol.
-fn state(node: &Server) -> (bool, u64) {
+pub(super) fn state(node: &Server) -> (bool, u64) {
     let summary = get_json(node, "/v1/cluster");
     (
         summary["upgrade_held"] == true,

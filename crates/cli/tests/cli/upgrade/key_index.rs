@@ -4,13 +4,10 @@
 //! of `default`. Each value tells whether its key was written before or after the index was built. The
 //! key `deleted` was deleted after the build, and `expiring` has a TTL of 100 years. The node was killed.
 
-use ringwood_control::topology::Release;
-use ringwood_node::{Node, NodeConfig};
 use ringwood_testkit::http;
 use serde_json::json;
 
-use super::{get_json, redis_reply, unpack};
-use crate::cluster::free_address;
+use super::{get_json, unpack};
 use crate::support::{Server, must};
 
 const FIXTURE: &str = "key-index-0.18.0.tar.gz";
@@ -55,28 +52,6 @@ fn configuration_holds_a_node_at_the_formats_of_the_previous_release() {
     let target = directory.path().join("backups");
     must(&node, &format!("backup create file://{}", target.display()))
         .assert_stderr("backups omit leases");
-}
-
-#[test]
-#[ignore = "slow"]
-fn held_node_flushes_more_versions_than_one_write_holds() {
-    let (directory, redis) = (tempfile::tempdir().unwrap(), free_address());
-    unpack(FIXTURE, directory.path());
-    // Set the hold as release 0.19.0 does.
-    let mut config = NodeConfig::new(directory.path().join("data"));
-    config.hold_upgrade = true;
-    config.previous_release = Release::of(16);
-    Node::open(config).unwrap().close().unwrap();
-    let flags = ["--hold-upgrade", "--resp-listen", &redis];
-    let node = Server::start_with(&directory.path().join("data"), &flags);
-    let policy = "--mode strong --shards 2 --keep-versions 1h";
-    must(&node, &format!("namespace create redis {policy}"));
-    let script = "return(redis.call('set',KEYS[1],string.rep('v',1000000)))";
-    for key in 0..40 {
-        let put = format!("EVAL \"{script}\" 1 {key}");
-        assert_eq!(redis_reply(&redis, &put), "+OK");
-    }
-    assert_eq!(redis_reply(&redis, "FLUSHDB\r\nDBSIZE"), "+OK :0");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::support::{Server, must};
 
 #[test]
 #[ignore = "slow"]
-fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
+fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_and_leases() {
     let directory = tempfile::tempdir().unwrap();
     unpack("restores-0.17.0.tar.gz", directory.path());
     let (peers, redis) = (NODES.map(|_| free_address()), free_address());
@@ -45,14 +45,10 @@ fn a_cluster_of_release_0_17_0_keeps_its_restores_tenants_leases_and_hold() {
     let dropped = node.run(&["namespace", "drop", "shop", "--yes"]);
     dropped.assert_stderr("protected");
     assert_eq!(read(&node, "trash")["period"], 0);
-    node.run(&["cluster", "settings", "--trash-period", "1d"])
-        .assert_stderr("UPGRADE_REQUIRED");
-    let points = "backup schedule file:///unused --every 10s --keep-for 1d";
-    node.run(&Vec::from_iter(points.split(' ')))
-        .assert_stderr("a recovery point");
-
-    let summary = read(&node, "cluster");
-    assert!(summary["upgrade_held"] == true && summary["peer_protocol"] == 15);
+    must(&node, "cluster settings --trash-period 1d");
+    wait_until("the hold is lifted, and the upgrade ends", || {
+        super::hold::state(&node) == (false, 18)
+    });
 }
 
 fn check_leases(node: &Server) {

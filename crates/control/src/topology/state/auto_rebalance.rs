@@ -10,9 +10,9 @@
 use ringwood_types::Epoch;
 
 use super::{Change, Changed, Topology};
-use crate::topology::command::{Refused, TargetPlacement};
-use crate::topology::feature::Feature;
+use crate::topology::command::TargetPlacement;
 use crate::topology::model::AutoRebalance;
+use crate::topology::state::replay::Rule;
 
 impl Topology {
     /// Returns the state of automatic rebalancing.
@@ -24,17 +24,14 @@ impl Topology {
     /// Returns whether the return of a permanently failed data node makes a rebalance due.
     #[must_use]
     pub fn rebalances_after_return(&self) -> bool {
-        self.auto_rebalance.is_on() && self.supports(Feature::RebalanceAfterReturn)
+        self.auto_rebalance.is_on() && self.follows(Rule::REBALANCE_AFTER_RETURN)
     }
 
     pub(super) fn set_auto_rebalance(&mut self, enabled: bool) -> Change {
         if enabled == self.auto_rebalance.is_on() {
             return Ok(Changed::Nothing);
         }
-        let feature = Feature::AutoRebalance;
-        if !self.supports(feature) {
-            return Err(Refused::NotUpgraded { feature });
-        }
+        self.require_rule(Rule::AUTO_REBALANCE)?;
         self.auto_rebalance = match enabled {
             // Nodes that joined while the setting was off get their share too.
             true => AutoRebalance::Due,

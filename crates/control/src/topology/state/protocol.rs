@@ -3,13 +3,11 @@
 //!
 //! The recorded version never decreases.
 
-use super::{Changed, Groups, Topology};
+use super::replay::FIRST_RECORDED_PROTOCOL;
+use super::{Changed, Topology};
 use crate::topology::command::{Command, Refused};
-use crate::topology::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use crate::topology::feature::{FLOOR_PROTOCOL, Feature};
 use crate::topology::floors::GenerationFloors;
-use crate::topology::model::{AutoRebalance, NodeRole, Settings};
-use crate::topology::staging::StagingStep;
-use crate::topology::trash::Trash;
 
 impl Topology {
     /// Returns the recorded version of the peer protocol, which every member supports.
@@ -24,43 +22,21 @@ impl Topology {
         self.protocol >= feature.protocol()
     }
 
+    /// Returns whether the recorded version is below [`FLOOR_PROTOCOL`], so that no node may serve by this topology.
+    #[must_use]
+    pub const fn is_below_floor(&self) -> bool {
+        self.protocol < FLOOR_PROTOCOL
+    }
+
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one. A topology with regions, groups, tokens, or restored or dropped
-    /// namespaces keeps the version that they need.
+    /// first members supports no later one.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
-        let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
-            _ if self.tokens.iter().any(|one| one.issuer.is_some()) => {
-                Feature::CertificateIssuers.protocol()
-            }
-            _ if self.tokens.iter().any(|one| one.certificate.is_some()) => {
-                Feature::ClientCertificates.protocol()
-            }
-            _ if !self.trash().entries.is_empty() => Feature::Trash.protocol(),
-            _ if self.namespaces.needs_staging() => Feature::StagedRestores.protocol(),
-            _ if self.regions().are_used() => Feature::Regions.protocol(),
-            (false, _) => Feature::Tokens.protocol(),
-            // The shards of a standalone node may hold collections.
-            (true, false) => Feature::Programs.protocol(),
-            (true, true) => BASELINE_PROTOCOL,
-        };
-        let version = version.max(needed);
-        self.protocol = match version >= FIRST_RECORDED_PROTOCOL {
-            true => self.protocol.min(version),
-            false => BASELINE_PROTOCOL,
-        };
-        if !self.supports(Feature::Trash) {
-            self.registers.remove(Trash::REGISTER);
-        }
+        self.protocol = self.protocol.min(version);
         if !self.supports(Feature::GenerationFloors) {
             self.registers.remove(GenerationFloors::REGISTER);
         }
-        if !self.supports(Feature::AutoRebalance) {
-            self.auto_rebalance = AutoRebalance::Off;
-        }
-        if !self.supports(Feature::UnlimitedStreaming) {
-            self.settings.streaming_throughput = Settings::MODERATE_THROUGHPUT;
-        }
+        self.apply_old_defaults();
         self
     }
 
@@ -93,52 +69,9 @@ impl Command {
     /// Returns the feature that the command requires, if any.
     const fn feature(&self) -> Option<Feature> {
         match self {
-            Self::AddNode { node } if !node.region.is_empty() => Some(Feature::Regions),
-            Self::NameRegion { .. }
-            | Self::SetRegionReplicas { .. }
-            | Self::SetMaxLag { .. }
-            | Self::OpenRegion { .. }
-            | Self::RemoveRegion { .. }
-            | Self::CreateHomedNamespace { .. }
-            | Self::SetHome { .. } => Some(Feature::Regions),
-            Self::AddNode { node } => match NodeRole::of_weight(node.weight) {
-                NodeRole::Coordinator => Some(Feature::CoordinatorRole),
-                NodeRole::Data => None,
-            },
-            Self::SetAutoRebalance { .. } | Self::AutoRebalance { .. } => {
-                Some(Feature::AutoRebalance)
-            }
-            Self::CreateStrongNamespace { .. }
-            | Self::GroupMembers { .. }
-            | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             Self::BeginRenewal { .. } | Self::FinishRenewal { .. } => {
                 Some(Feature::GenerationFloors)
             }
-            Self::FreezeGroup { .. } => Some(Feature::AssembledSnapshots),
-            Self::DropUnchangedNamespace { .. } => Some(Feature::ProtectedNamespaces),
-            Self::RenewReplicas { .. } => Some(Feature::SelfHealing),
-            Self::ReissueReplicas { .. } | Self::AddDoubts { .. } | Self::AcceptDoubts { .. } => {
-                Some(Feature::Refills)
-            }
-            Self::Trash { step }
-            | Self::Stage {
-                step: StagingStep::Trash { step },
-                ..
-            } => Some(step.feature()),
-            Self::Stage {
-                step: StagingStep::Keep { .. },
-                ..
-            } => Some(Feature::GuardedRestores),
-            Self::Stage { .. } => Some(Feature::StagedRestores),
-            Self::CreateToken { token } => Some(token.feature()),
-            Self::RevokeToken { .. } => Some(Feature::Tokens),
-            Self::BeginSplit { .. }
-            | Self::ConfirmSplit { .. }
-            | Self::FinishSplit { .. }
-            | Self::AbortSplit { .. }
-            | Self::RemoveShard { .. }
-            | Self::PlaceGroup { .. } => Some(Feature::Splits),
-            Self::BeginMerge { .. } | Self::ReadyToMerge { .. } => Some(Feature::Merges),
             _ => None,
         }
     }

@@ -1,8 +1,6 @@
 //! Registers: small named values that the metadata group stores for features above it.
 //!
 //! The topology does not interpret a register. It only orders the changes, by compare-and-set.
-//! Releases up to 0.3.0 cannot decode registers, so the proposer of the first one must make sure
-//! that every member runs a later release.
 
 use super::{Change, Changed, Topology};
 use crate::topology::command::Refused;

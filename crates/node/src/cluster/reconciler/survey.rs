@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringwood_control::topology::{Feature, NodeRole, Space, SpaceReport, Topology};
+use ringwood_control::topology::{NodeRole, Space, SpaceReport, Topology};
 use ringwood_protocol::Time;
 use ringwood_types::{Epoch, NodeId};
 
@@ -62,7 +62,7 @@ impl Survey {
         is_healthy: impl Fn(NodeId) -> bool,
     ) -> Option<&Measurement> {
         let layout = topology.layout();
-        let is_on = topology.supports(Feature::SpaceReports) && !is_planted(Plant::SpaceIgnored);
+        let is_on = !is_planted(Plant::SpaceIgnored);
         let nodes = topology
             .nodes()
             .filter(|node| is_on && node.state.is_active());

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use ringwood_control::protections::{Demands, DemandsReport, Protections};
-use ringwood_control::topology::{BASELINE_PROTOCOL, NodeState};
+use ringwood_control::topology::NodeState;
 use ringwood_protocol::Time;
 
 use super::super::context::Context;
@@ -89,8 +89,7 @@ impl ProtectionGate {
         let is_unprotected = own.protections == Protections::NONE
             && cx.node.shared.protections.is_offer_unchanged()
             && topology.find_register(Demands::REGISTER).is_none();
-        // Without a recorded version, a member may be unable to decode a register.
-        if is_unprotected || topology.protocol() == BASELINE_PROTOCOL {
+        if is_unprotected {
             self.state = State::Open;
             return;
         }

@@ -1,6 +1,6 @@
 //! Compares the configured region of this node with the topology, and names an unnamed region.
 
-use ringwood_control::topology::{Command, Feature, Topology};
+use ringwood_control::topology::{Command, Topology};
 use ringwood_protocol::Time;
 
 use crate::cluster::context::Context;
@@ -14,12 +14,10 @@ pub(super) fn has_changed(cx: &Context) -> bool {
         && !topology.regions().allows_name(me.region, &cx.info.region)
 }
 
-/// Proposes the configured name for this node's region, if the region is still unnamed. During a
-/// rolling upgrade, the name waits until every member supports regions.
+/// Proposes the configured name for this node's region, if the region is still unnamed.
 pub(super) fn publish_name(cx: &mut Context, now: Time) {
     let is_due = |topology: &Topology| {
-        topology.supports(Feature::Regions)
-            && !topology.members().is_of_removed_region(cx.me)
+        !topology.members().is_of_removed_region(cx.me)
             && topology.regions().named(&cx.info.region).is_none()
     };
     if !cx.info.region.is_empty() && cx.metadata.topology().is_some_and(is_due) {

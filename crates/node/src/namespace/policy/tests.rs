@@ -167,26 +167,6 @@ fn each_field_accepts_the_values_of_its_kind() {
 }
 
 #[test]
-fn newer_fields_require_their_features() {
-    use Feature::{DefaultLevels, ExtendedRedis, Programs, Regions};
-    for (json, features) in [
-        (r#"{"evict":false,"sloppy":true}"#, &[][..]),
-        (r#"{"evict":true}"#, &[ExtendedRedis]),
-        (r#"{"keep_versions_seconds":1}"#, &[Feature::PastVersions]),
-        (r#"{"keyspace_events":"KA"}"#, &[ExtendedRedis]),
-        (r#"{"created_by":"redis"}"#, &[Programs]),
-        (r#"{"read_consistency":"one"}"#, &[DefaultLevels]),
-        (
-            r#"{"write_consistency":"each-quorum"}"#,
-            &[DefaultLevels, Regions],
-        ),
-    ] {
-        let policy: Policy = serde_json::from_str(json).unwrap();
-        assert_eq!(Vec::from_iter(policy.features()), features, "{json}");
-    }
-}
-
-#[test]
 fn hand_written_contracts_have_every_option() {
     const PROTO: &str = "crates/proto/proto/ringwood/v1/namespace.proto";
     const SDK: &str = "crates/client/src/admin.rs";

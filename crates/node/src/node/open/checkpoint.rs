@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use ringwood_control::topology::{Feature, Generation, Topology};
+use ringwood_control::topology::{Generation, Topology};
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::{LOG_KEYSPACE, Store};
 use ringwood_types::NamespaceId;
@@ -72,9 +72,6 @@ impl Node {
 
     /// Stores the maps of etcd's revisions while the generations are still low, so that those revisions stay small.
     fn skip_etcd_revisions(&self) -> Result<(), NodeError> {
-        if !self.supports(Feature::EtcdRevisions) {
-            return Ok(());
-        }
         let mut all = match self.local_register(EtcdRevisions::REGISTER)? {
             None => EtcdRevisions::adopt(&self.shared.standalone_topology(), None),
             Some(stored) => match serde_json::from_slice::<EtcdRevisions>(&stored) {
@@ -84,7 +81,6 @@ impl Node {
             },
         };
         all.skip_all_names();
-        self.enable_if_supported(Feature::EtcdRevisions)?;
         let value = serde_json::to_vec(&all).expect("the register is JSON");
         self.set_local_register(EtcdRevisions::REGISTER, &value)
     }

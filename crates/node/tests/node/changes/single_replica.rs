@@ -2,7 +2,7 @@
 
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::changes::{ChangeHold, Position, UnknownReason};
-use ringwood_node::{DEFAULT_NAMESPACE, Durability, Mode, Policy, StagingRequest};
+use ringwood_node::{DEFAULT_NAMESPACE, Durability, Policy, StagingRequest};
 use ringwood_types::{NamespaceId, PartitionId};
 
 use super::{Changes, Consumer, HOUR, PARTITION, changes, keep_changes};
@@ -145,23 +145,4 @@ fn undrop_ends_the_positions_of_a_namespace_with_a_feed() {
     drop_and_undrop(&world, "orders", id);
     let refusal = round(&world, &mut consumer);
     assert_eq!(refusal, Err(UnknownReason::OtherNamespace));
-}
-
-/// Release 0.18.0 would otherwise open the directory, and report the new field of the policy as damage.
-#[test]
-fn undrop_of_a_strong_namespace_raises_the_node_format() {
-    let mut world = World::new();
-    // Without the hold, the drop would already raise the format for its generation floor.
-    crate::cluster_world::mark_as_old_store(world.node());
-    world.config.hold_upgrade = true;
-    world.restart();
-    let policy = Policy {
-        mode: Mode::Strong,
-        ..Policy::default()
-    };
-    drop_and_undrop(&world, "orders", world.create("orders", policy).id());
-    assert_eq!(world.namespace("orders").policy().undrops, 1);
-    let system = world.node().engine().keyspace("system").unwrap();
-    let identity = system.get(b"identity").unwrap().unwrap();
-    assert!(identity.starts_with(br#"{"format":14,"#));
 }

@@ -1,20 +1,15 @@
 //! The recorded protocol version: when the leader raises it, and what is refused until then.
 
-use ringwood_control::topology::{AutoRebalance, Command, Feature, Refused};
+use ringwood_control::topology::{Command, Feature, Generation, Refused, Release};
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{Cluster, JoinResponse, Mode, Node, Policy};
-use ringwood_types::NodeId;
+use ringwood_node::{Cluster, Node};
+use ringwood_types::{NamespaceId, NodeId};
 
 use super::empty_disks::join;
 use crate::cluster_world::{Stepped, World, site};
 
-/// Returns a cluster of three that was founded together with an earlier release, on machine 2.
-fn mixed_cluster() -> World {
-    cluster_of_protocol(3)
-}
-
-/// Like [`mixed_cluster`], with an earlier release that supports `protocol`.
-pub(super) fn cluster_of_protocol(protocol: u16) -> World {
+/// Returns a cluster of three that was founded together with the previous release, on machine 2.
+pub(super) fn mixed_cluster() -> World {
     let mut world = World::new(1);
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     world.partitions = 4;
@@ -22,7 +17,13 @@ pub(super) fn cluster_of_protocol(protocol: u16) -> World {
     let mut config = world.config(0);
     config.joins = Some(Cluster::founding_params(&config, &nodes[0]));
     let founder = Node::open(config).unwrap();
-    Cluster::found(&founder, nodes[0].clone(), &nodes[1..], protocol).unwrap();
+    Cluster::found(
+        &founder,
+        nodes[0].clone(),
+        &nodes[1..],
+        Release::PREVIOUS.protocol,
+    )
+    .unwrap();
     drop(founder);
     world.outdated.insert(2);
     world.start(0, None);
@@ -37,7 +38,7 @@ pub(super) fn cluster_of_protocol(protocol: u16) -> World {
 }
 
 fn supports(world: &World, at: usize) -> bool {
-    world.node(at).supports(Feature::OwnerlessWrites)
+    world.node(at).supports(Feature::GenerationFloors)
 }
 
 /// Returns whether earlier releases refuse the store of a node.
@@ -48,7 +49,8 @@ pub(super) fn has_new_format(node: &Node) -> bool {
 pub(super) fn has_format(node: &Node, format: u32) -> bool {
     let system = node.engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
-    identity.starts_with(format!(r#"{{"format":{format},"#).as_bytes())
+    let identity: serde_json::Value = serde_json::from_slice(&identity).unwrap();
+    identity["format"] == format
 }
 
 #[test]
@@ -73,8 +75,6 @@ fn gate_1_version_is_raised_only_when_every_member_has_just_reported_it() {
     world.restart(1);
     world.run_until(|world| (0..3).all(|at| supports(world, at)));
     assert!((0..3).all(|at| has_new_format(world.node(at))));
-    let setting = world.topology(0).unwrap().auto_rebalance();
-    assert_eq!(setting, AutoRebalance::Off);
 
     world.restart(2);
     world.run_until(|world| world.serves(2));
@@ -103,34 +103,12 @@ fn gated_commands_never_reach_the_log_of_a_mixed_cluster() {
     let log_end = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().last;
     let before = log_end(&world);
 
-    let outcome = world.propose(1, Command::SetAutoRebalance { enabled: true });
-    let feature = Feature::AutoRebalance;
-    assert_eq!(outcome, Some(Err(Refused::NotUpgraded { feature })));
-
-    let at = world.add_machine();
-    world.coordinators.insert(at);
-    let feature = Feature::CoordinatorRole;
-    let refused = JoinResponse::Refused(Refused::NotUpgraded { feature });
-    assert_eq!(world.join(at, 0), Err(refused));
-    assert_eq!(log_end(&world), before);
-}
-
-#[test]
-fn strong_namespace_is_refused_until_the_last_member_is_upgraded() {
-    let mut world = mixed_cluster();
-    world.run_seconds(2);
-    let policy = Policy {
-        mode: Mode::Strong,
-        ..Policy::default()
+    let renewal = Command::BeginRenewal {
+        namespace: NamespaceId::new(1),
+        generation: Generation::FIRST,
     };
-    let (_, cluster) = world.machines[1].up.as_ref().unwrap();
-    let create = cluster.create_namespace("locks", &policy).unwrap();
-    let feature = Feature::StrongNamespaces;
-    let outcome = world.propose(1, create.clone());
+    let feature = Feature::GenerationFloors;
+    let outcome = world.propose(1, renewal);
     assert_eq!(outcome, Some(Err(Refused::NotUpgraded { feature })));
-
-    world.outdated.clear();
-    world.run_until(|world| world.node(1).supports(feature));
-    world.propose(1, create).unwrap().unwrap();
-    assert_eq!(world.topology(1).unwrap().groups().len(), 1);
+    assert_eq!(log_end(&world), before);
 }

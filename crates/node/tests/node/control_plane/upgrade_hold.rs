@@ -2,9 +2,9 @@
 
 use ringwood_control::topology::{Feature, Release, UpgradeState};
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{ConflictPolicy, Consistency, Node, NodeError, Policy, Request, Ttl};
+use ringwood_node::{Mode, Node, NodeError, Policy};
 
-use super::feature_gate::{cluster_of_protocol, has_format, has_new_format};
+use super::feature_gate::{has_format, has_new_format, mixed_cluster};
 use crate::cluster_world::{Stepped, World, mark_as_old_store};
 
 const OLD: u16 = Release::PREVIOUS.protocol;
@@ -13,7 +13,7 @@ const FEATURE: Feature = Feature::GenerationFloors;
 
 #[test]
 fn gate_3_hold_outlives_restarts_until_the_upgrade_is_finished() {
-    let mut world = cluster_of_protocol(OLD);
+    let mut world = mixed_cluster();
     set_state(&mut world, UpgradeState::Held { protocol: OLD });
     world.outdated.clear();
     for at in 0..3 {
@@ -25,7 +25,7 @@ fn gate_3_hold_outlives_restarts_until_the_upgrade_is_finished() {
 
 #[test]
 fn gate_3_last_upgraded_member_sets_its_configured_hold_before_it_allows_a_raise() {
-    let mut world = cluster_of_protocol(OLD);
+    let mut world = mixed_cluster();
     world.outdated.clear();
     world.holding.insert(2);
     world.restart(2);
@@ -40,7 +40,7 @@ fn gate_3_last_upgraded_member_sets_its_configured_hold_before_it_allows_a_raise
 
 #[test]
 fn configured_hold_does_not_undo_the_finish() {
-    let mut world = cluster_of_protocol(OLD);
+    let mut world = mixed_cluster();
     world.holding.insert(1);
     world.restart(1);
     assert_stays_held(&mut world);
@@ -78,30 +78,13 @@ fn standalone_node_refuses_new_features_until_the_upgrade_is_finished() {
         node.hold_upgrade_locally().unwrap();
         let refused = node.require(FEATURE);
         assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
-        assert!(!has_new_format(&node));
+        assert!(has_format(&node, Release::PREVIOUS.node_format));
     }
     let node = open(&world, true);
     node.finish_upgrade_locally().unwrap();
     assert!(node.supports(FEATURE) && has_new_format(&node));
     drop(node);
     assert!(open(&world, true).supports(FEATURE));
-}
-
-#[test]
-fn standalone_node_held_at_release_0_16_0_refuses_the_features_of_0_17_0() {
-    let world = world_with_empty_disk();
-    drop(old_store(&world));
-    drop(open_after(Release::of(14), &world, true));
-    for is_configured in [true, false] {
-        let node = open(&world, is_configured);
-        node.hold_upgrade_locally().unwrap();
-        for refused in [create_protected(&node), node.enable_staging()] {
-            assert!(matches!(refused, Err(NodeError::NotUpgraded { .. })));
-        }
-        assert!(!has_format(&node, 12) && !has_new_format(&node));
-    }
-    open(&world, true).finish_upgrade_locally().unwrap();
-    create_protected(&open(&world, true)).unwrap();
 }
 
 #[test]
@@ -112,64 +95,38 @@ fn hold_1_configuration_neither_holds_a_new_store_nor_hides_a_feature_in_use() {
         assert!(open(&world, true).supports(FEATURE));
     }
     let world = world_with_empty_disk();
-    create_protected(&old_store(&world)).unwrap();
-    let node = open_after(Release::of(14), &world, true);
-    assert!(node.supports(Feature::ProtectedNamespaces) && !node.supports(FEATURE));
+    let node = old_store(&world);
+    // The drop stores a generation floor.
+    let admin = node.namespace_admin();
+    admin.create("dropped", Policy::default()).unwrap();
+    admin.remove("dropped").unwrap();
+    drop(node);
+    assert!(open(&world, true).supports(FEATURE));
 }
 
 #[test]
-fn counter_with_a_ttl_needs_the_finished_upgrade_and_ends_the_rollback() {
-    let increment = |node: &Node, ttl| {
-        let request = Request::Increment {
-            namespace: node.namespace("counts").unwrap(),
-            key: "key".into(),
-            by: 1,
-            ttl,
-            id: None,
-            actor: None,
-            durability: None,
-        };
-        (node.execute(node.now(), Consistency::default(), request)).wait()
-    };
-    let counters = |default_ttl| Policy {
-        conflicts: ConflictPolicy::PnCounter,
-        default_ttl,
+fn strong_namespace_raises_the_format_unless_the_upgrade_is_held() {
+    let strong = Policy {
+        mode: Mode::Strong,
         ..Policy::default()
     };
     let world = world_with_empty_disk();
-    drop(old_store(&world));
-    let node = open_after(Release::of(16), &world, true);
-    let admin = node.namespace_admin();
-    admin.create("counts", counters(None)).unwrap();
-    increment(&node, Ttl::Default).unwrap();
-    let refusals = [
-        increment(&node, Ttl::Seconds(60)).err(),
-        admin.create("limits", counters(Some(60))).err(),
-    ];
-    for refusal in refusals {
-        assert!(matches!(refusal, Some(NodeError::NotUpgraded { .. })));
-    }
-    assert!(!has_format(&node, 14));
+    let node = old_store(&world);
+    assert!(!has_new_format(&node));
+    node.namespace_admin().create("a", strong.clone()).unwrap();
+    assert!(has_new_format(&node));
 
     let world = world_with_empty_disk();
-    let node = open(&world, false);
-    (node.namespace_admin().create("counts", counters(None))).unwrap();
-    increment(&node, Ttl::Default).unwrap();
-    assert!(!has_format(&node, 14));
-    increment(&node, Ttl::Seconds(60)).unwrap();
-    assert!(has_format(&node, 14));
-}
-
-#[test]
-fn configured_hold_keeps_the_features_of_the_previous_release() {
-    let world = world_with_empty_disk();
     drop(old_store(&world));
-    let mut config = world.config(0);
-    config.hold_upgrade = true;
-    let node = Node::open(config).unwrap();
-    create_protected(&node).unwrap();
-    assert!(node.supports(Feature::CertificateIssuers));
-    assert!(!node.supports(FEATURE) && has_format(&node, 12));
+    let node = open(&world, true);
+    node.namespace_admin().create("a", strong).unwrap();
+    drop(node);
+    let node = open(&world, true);
+    assert!(!has_new_format(&node));
+    // A start without any hold finds the existing namespace.
+    mark_as_old_store(&node);
+    drop(node);
+    assert!(has_new_format(&open(&world, false)));
 }
 
 #[test]
@@ -182,7 +139,7 @@ fn standalone_node_takes_its_hold_into_a_new_cluster() {
     finish(&mut world);
 }
 
-fn world_with_empty_disk() -> World {
+pub(super) fn world_with_empty_disk() -> World {
     let mut world = World::with_partitions(1, 4);
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     world
@@ -195,24 +152,10 @@ fn old_store(world: &World) -> Node {
 }
 
 /// Opens the first machine as a standalone node.
-fn open(world: &World, hold_upgrade: bool) -> Node {
-    open_after(Release::PREVIOUS, world, hold_upgrade)
-}
-
-/// Like [`open`], with `previous` as the release at which the configuration holds the node.
-fn open_after(previous: Release, world: &World, hold_upgrade: bool) -> Node {
+pub(super) fn open(world: &World, hold_upgrade: bool) -> Node {
     let mut config = world.config(0);
     config.hold_upgrade = hold_upgrade;
-    config.previous_release = previous;
     Node::open(config).unwrap()
-}
-
-fn create_protected(node: &Node) -> Result<(), NodeError> {
-    let policy = Policy {
-        protected: true,
-        ..Policy::default()
-    };
-    node.namespace_admin().create("vault", policy).map(drop)
 }
 
 fn set_state(world: &mut World, state: UpgradeState) {

@@ -170,6 +170,7 @@ impl Host for ClusterTask {
         if let Some(topology) = self.cluster.topology() {
             peers.version_floor().raise(topology.protocol());
         }
+        (peers.version_floor()).require_newest(self.cluster.awaits_floor());
         for (node, address) in self.cluster.addresses() {
             peers.set_address(node, &address);
         }

@@ -8,12 +8,13 @@
 //! `discovery` runs the bootstrap election and sends the join request. It reaches other nodes
 //! through `seeds`, and keeps its progress in `record_file`. `rebuild` lets a member with a
 //! damaged store start again as an empty node. `successor` keeps the old directory of a rebuilt node
-//! from starting.
+//! from starting. `floor` keeps a node away from a cluster of an old release.
 
 mod config;
 mod demands;
 mod discovery;
 mod error;
+mod floor;
 mod rebuild;
 mod record_file;
 mod seeds;
@@ -28,7 +29,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ringwood_control::bootstrap::{Phase, Record};
-use ringwood_control::topology::{BASELINE_PROTOCOL, NewNode};
+use ringwood_control::topology::{FLOOR_PROTOCOL, NewNode};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_lsm::Options;
 use ringwood_node::{
@@ -160,6 +161,9 @@ impl Joining {
             founders: None,
             opened: None,
         };
+        if !is_new {
+            floor::check_store(&store.engine, &joining.peer_config(None, None, 1)).await?;
+        }
         if discovers && !progress.is_complete() {
             let peers = joining.peer_config(None, None, 1);
             let (seeds, file) = (&mut joining.seeds, &joining.file);
@@ -296,6 +300,7 @@ impl Joining {
             Some(cluster.id()),
             cluster.generation(),
         );
+        config.floor.require_newest(cluster.awaits_floor());
         let peers = Peers::with_queue_bytes(config.clone(), driver.queue_bytes);
         let peers = Arc::new(peers.restricted_to(node.admitted_peers().clone()));
         for (node, address) in cluster.addresses() {
@@ -381,7 +386,7 @@ async fn common_protocol(voters: &[NewNode], config: &PeerConfig) -> u16 {
     let mut common = Versions::OURS.newest();
     for voter in voters {
         let version = timeout(handshake::TIMEOUT, version_at(&voter.peer_address, config)).await;
-        common = common.min(version.ok().flatten().unwrap_or(BASELINE_PROTOCOL));
+        common = common.min(version.ok().flatten().unwrap_or(FLOOR_PROTOCOL));
     }
     common
 }

@@ -128,7 +128,7 @@ impl Eventual {
             shown = entries.iter().map(|entry| written(entry.value())).collect();
             sim.history.kept_mut(id).shown = Some(Shown::Writes(shown.clone()));
             sim.history.terms_mut(id).monotonic = sim.history.op(id).is_strict();
-            if sim.mix.ownerless_siblings && sim.history.op(id).terms.level == Level::Quorum {
+            if sim.mix.ownerless && sim.history.op(id).terms.level == Level::Quorum {
                 for entry in entries {
                     self.check_applied_once(sim, written(entry.value()), entry.version(), &shown);
                 }
@@ -260,7 +260,6 @@ fn counter_actor(sim: &Sim, key: u64) -> Option<Incarnation> {
 pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Prepared, Told> {
     let (op, kept) = (sim.history.op(id), &sim.history.kept[&id]);
     let namespace = node.namespace(NAMESPACE).map_err(|error| told(&error))?;
-    node.intents().allow_multi_value(sim.mix.ownerless_siblings);
     let key = name(op.key);
     let context = kept.read.as_ref().map(|known| known.token.clone());
     let durability = None;

@@ -12,6 +12,7 @@ use crate::topology::feature::Feature;
 use crate::topology::group::Group;
 use crate::topology::model::{Node, NodeRole, NodeState, Partition, Replica, is_name, majority};
 use crate::topology::region::RegionRefusal;
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Change, Changed, Members, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
@@ -35,8 +36,7 @@ impl Topology {
             new.weight,
         )?;
         let role = NodeRole::of_weight(new.weight);
-        // Earlier releases decode this command, and must reach the same outcome.
-        if role == NodeRole::Coordinator && !self.supports(Feature::CoordinatorRole) {
+        if role == NodeRole::Coordinator && !self.follows(Rule::COORDINATORS) {
             return Err(Refused::InvalidNode);
         }
         let members = || self.members.current();
@@ -50,7 +50,7 @@ impl Topology {
             return Err(Refused::AddressTaken { by: other.id });
         }
         if !new.region.is_empty() {
-            self.require_regions()?;
+            self.require_rule(Rule::REGIONS)?;
         }
         let region = self.members.regions.admit(&new.region)?;
         self.insert_node(new.clone(), region, self.next_epoch());
@@ -98,7 +98,7 @@ impl Topology {
             return Ok(Changed::Nothing);
         }
         self.set_state(id, NodeState::Removed);
-        if self.supports(Feature::OrderlyDepartures)
+        if self.follows(Rule::ORDERLY_DEPARTURES)
             && let Some(node) = self.members.nodes.get_mut(&id)
         {
             node.start = DEPARTED;
@@ -225,8 +225,7 @@ impl Topology {
         }
         self.set_state(old, next);
         self.finish_removal(old);
-        // The successor may have received a share of its own when it joined. The setting is off in
-        // a cluster with members of earlier releases, so they reach the same state.
+        // The successor may have received a share of its own when it joined.
         self.request_rebalance();
         Ok(Changed::Layout)
     }

@@ -12,23 +12,18 @@ use ringwood_types::NodeId;
 
 use crate::region::RegionId;
 use crate::topology::command::Refused;
-use crate::topology::feature::Feature;
 use crate::topology::group::{Group, GroupMember};
 use crate::topology::home::Home;
 use crate::topology::injected_bugs::Plant;
 use crate::topology::model::{Node, NodeState, REPLICAS_MAX, Replica, Settings, majority};
 use crate::topology::region::{DEFAULT_REGION, Region, RegionRefusal, RegionState};
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Change, Changed, Members, Topology, distinct};
 use crate::topology::trash::RemovalCause;
 
 impl Topology {
-    pub(crate) fn require_regions(&self) -> Result<(), Refused> {
-        let feature = Feature::Regions;
-        (self.supports(feature).then_some(())).ok_or(Refused::NotUpgraded { feature })
-    }
-
     pub(crate) fn name_region(&mut self, node: NodeId, name: &str) -> Change {
-        self.require_regions()?;
+        self.require_rule(Rule::REGIONS)?;
         let id = self.members.find(node)?.region;
         if !self.members.regions.allows_name(id, name) {
             return Err(RegionRefusal::AnotherRegion { node }.into());
@@ -43,7 +38,7 @@ impl Topology {
     }
 
     pub(crate) fn set_region_replicas(&mut self, replicas: &[(String, u8)]) -> Change {
-        self.require_regions()?;
+        self.require_rule(Rule::REGIONS)?;
         let names: Vec<&String> = replicas.iter().map(|(name, _)| name).collect();
         let mut is_valid = distinct(&names);
         let mut regions = self.members.regions.clone();
@@ -68,7 +63,7 @@ impl Topology {
     }
 
     pub(crate) fn set_max_lag(&mut self, seconds: u32) -> Change {
-        self.require_regions()?;
+        self.require_rule(Rule::REGIONS)?;
         let before = core::mem::replace(&mut self.members.regions.max_lag_seconds, seconds);
         Ok(match before == seconds {
             true => Changed::Nothing,
@@ -77,7 +72,7 @@ impl Topology {
     }
 
     pub(crate) fn remove_region(&mut self, name: &str) -> Change {
-        self.require_regions()?;
+        self.require_rule(Rule::REGIONS)?;
         let id = self
             .members
             .regions

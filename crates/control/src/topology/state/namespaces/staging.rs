@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 use ringwood_types::NamespaceId;
 
-use super::{DEFAULT_NAME, DEFAULT_NAMESPACE};
 use crate::injection::invariant;
 use crate::topology::command::Refused;
 use crate::topology::model::is_name;
@@ -152,13 +151,6 @@ impl Namespaces {
     pub fn is_being_replaced(&self, id: NamespaceId) -> bool {
         self.by_id.get(&id).is_some_and(|one| {
             one.name.ends_with(&replaced_name("")) || self.named(&staged_name(&one.name)).is_some()
-        })
-    }
-
-    /// Returns whether a release without hidden namespaces would misread the namespaces.
-    pub(crate) fn needs_staging(&self) -> bool {
-        self.iter().any(|one| {
-            is_hidden(&one.name) || (one.name == DEFAULT_NAME && one.id != DEFAULT_NAMESPACE)
         })
     }
 

@@ -16,6 +16,7 @@ use crate::topology::feature::Feature;
 use crate::topology::group::GROUPS_MAX;
 use crate::topology::model::{Namespace, Register, is_name};
 use crate::topology::staging::{is_hidden, replaced_name};
+use crate::topology::state::replay::Rule;
 use crate::topology::state::shards::TABLES_LEN_MAX;
 use crate::topology::state::{Change, Changed, Namespaces, Topology};
 use crate::topology::trash::{
@@ -83,13 +84,15 @@ impl Topology {
     /// # Errors
     /// [`Refused`] if any part of the step is rejected.
     pub fn after_trash(mut self, step: &TrashStep) -> Result<Self, Refused> {
-        let feature = step.feature();
-        if !self.supports(feature) {
-            return Err(Refused::NotUpgraded { feature });
-        }
+        self.require_rule(match step {
+            TrashStep::UndropKeepingTokens { .. } => Rule::UNDROP_KEEPS_TOKENS,
+            _ => Rule::TRASH,
+        })?;
         let mut trash = self.trash();
         self.take_trash_step(&mut trash, step)?;
-        if trash.period_ms == 0 {
+        // A swap leaves the deletion to the next expiry. A standalone node deletes a namespace before it renames
+        // others, so a crash in between would leave the name without a namespace.
+        if trash.period_ms == 0 && !matches!(step, TrashStep::Swap { .. }) {
             while let Some(entry) = trash.entries.pop() {
                 self.drop_namespace(entry.id)?;
             }
@@ -226,6 +229,17 @@ impl Topology {
                 self.take_trash_step(trash, &undrop)?;
                 self.tokens = tokens;
             }
+            TrashStep::Swap {
+                source,
+                source_policy,
+                copy,
+                copy_policy,
+                at,
+            } => {
+                let source = self.namespaces.visible_with(*source, source_policy)?;
+                let copy = self.namespaces.visible_with(*copy, copy_policy)?;
+                self.swap(trash, source, copy, *at)?;
+            }
             TrashStep::StartPeriod { namespace, at } => {
                 let id = self.namespaces.unchanged(*namespace, is_in_trash)?.id;
                 for entry in trash.entries.iter_mut().filter(|one| one.id == id) {
@@ -249,6 +263,39 @@ impl Topology {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Moves `source` to the trash, and gives its name and its tokens to `copy`.
+    fn swap(
+        &mut self,
+        trash: &mut Trash,
+        source: Namespace,
+        mut copy: Namespace,
+        at: Option<u64>,
+    ) -> Result<(), Refused> {
+        if source.id == copy.id {
+            return Err(Refused::NamespaceChanged { id: copy.id });
+        }
+        // INVARIANT trash-3
+        if trash.entries.len() >= Trash::ENTRIES_MAX {
+            return Err(Refused::TrashFull);
+        }
+        let mut tokens = Arc::clone(&self.tokens);
+        Arc::make_mut(&mut tokens).transfer(source.id, copy.id);
+        self.release_name(copy.id);
+        copy.name.clone_from(&source.name);
+        copy.revision += 1;
+        self.move_to_trash(trash, alloc::vec![source], at);
+        // INVARIANT floors-2, floors-3: the copy was created above the floor of the name, so all its revisions
+        // are new to the name. Only another holder of the name can have raised the floor since.
+        let floor = self.floors().get(&copy.name);
+        if (self.groups.serving(copy.id)).any(|one| Some(one.generation) <= floor) {
+            return Err(Refused::RevisionsWouldRepeat);
+        }
+        self.namespaces.store(copy);
+        self.tokens = tokens;
+        self.revoke_orphaned_tokens();
         Ok(())
     }
 
@@ -313,7 +360,7 @@ impl Topology {
         }
     }
 
-    /// A topology that has never had a trash gets no register, so earlier releases can read it.
+    /// A topology that has never had a trash gets no register, which a replay must reproduce.
     fn store_trash(&mut self, trash: &Trash) {
         if *trash == Trash::default() {
             self.registers.remove(Trash::REGISTER);
@@ -333,6 +380,13 @@ impl Namespaces {
     #[must_use]
     pub fn is_in_trash(&self, id: NamespaceId) -> bool {
         self.get(id).is_some_and(|one| is_in_trash(&one.name))
+    }
+
+    /// Returns a visible namespace with another policy, provided that it has this revision.
+    fn visible_with(&self, known: (NamespaceId, u64), policy: &[u8]) -> Result<Namespace, Refused> {
+        let mut namespace = self.unchanged(known, |name| !is_hidden(name))?;
+        namespace.policy = policy.into();
+        Ok(namespace)
     }
 
     /// Returns a copy of a namespace, provided that it has this revision and an expected name.

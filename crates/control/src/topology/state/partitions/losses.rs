@@ -6,7 +6,7 @@
 //! is unchanged.
 
 use crate::topology::command::Command;
-use crate::topology::feature::Feature;
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Partitions, Topology};
 
 const REGISTER: &str = "losses";
@@ -24,7 +24,7 @@ impl Topology {
             command,
             Command::AcceptLoss { .. } | Command::AcceptDoubts { .. }
         ) || (singles > 0 && self.partitions.single_replicas() < singles);
-        if is_loss && self.supports(Feature::ChangeReads) {
+        if is_loss && self.follows(Rule::COUNTED_LOSSES) {
             let outcome = self.set_register(REGISTER, self.losses(), &[]);
             debug_assert!(outcome.is_ok(), "the revision is the present one");
         }

@@ -11,7 +11,6 @@ use super::homes::{Roles, assign_roles};
 use crate::injection::invariant;
 use crate::region::RegionId;
 use crate::topology::command::Refused;
-use crate::topology::feature::Feature;
 use crate::topology::group::{
     GROUPS_MAX, Generation, Group, GroupId, GroupMember, StandaloneShards, same_members,
 };
@@ -19,6 +18,7 @@ use crate::topology::home::Home;
 use crate::topology::injected_bugs::Plant;
 use crate::topology::model::{NodeRole, majority};
 use crate::topology::shard_table::{AbortReason, ShardState, SplitRefusal};
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Change, Changed, Groups, Topology, distinct};
 
 /// 2^16 divided by the golden ratio. Its multiples spread evenly over a range of any size.
@@ -57,10 +57,7 @@ impl Topology {
         generation: Generation,
         home: Option<Home>,
     ) -> Change {
-        let feature = home.map_or(Feature::StrongNamespaces, |_| Feature::Regions);
-        if !self.supports(feature) {
-            return Err(Refused::NotUpgraded { feature });
-        }
+        self.require_rule(home.map_or(Rule::STRONG_NAMESPACES, |_| Rule::REGIONS))?;
         let home = home.unwrap_or_else(|| self.default_home(RegionId::FIRST));
         self.check_new_shards(shards, home)?;
         let generation = generation.for_new_namespace(self.groups.highest_generation);

@@ -15,6 +15,7 @@ use crate::topology::command::Refused;
 use crate::topology::group::{Group, GroupId, GroupMember, Survivor};
 use crate::topology::home::{Home, HomeRefusal};
 use crate::topology::model::{Node, Replica};
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Change, Changed, Members, Topology, distinct};
 
 /// With [`Home::All`], each of the two main regions has at most this many voters.
@@ -70,7 +71,7 @@ impl Topology {
         home: Home,
         survivors: &[Survivor],
     ) -> Change {
-        self.require_regions()?;
+        self.require_rule(Rule::REGIONS)?;
         if !self.namespaces.contains(namespace) {
             return Err(Refused::UnknownNamespace { id: namespace });
         }

@@ -12,9 +12,9 @@ use alloc::sync::Arc;
 
 use ringwood_types::NamespaceId;
 
-use crate::topology::feature::Feature;
 use crate::topology::group::{Generation, GroupId};
 use crate::topology::shard_table::{HASH_DEPTH_MAX, RANGE_DEPTH_MAX, ShardTable};
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Groups, Topology};
 
 /// The budget of successive splits and merges.
@@ -53,10 +53,10 @@ impl Topology {
         is_too_deep || !table.has_ids()
     }
 
-    /// Returns whether all members support merges and deep splits, and a namespace has not used up its budget.
+    /// Returns whether a namespace may merge shards and split them deeply, because it has not used up its budget.
     #[must_use]
     pub fn allows_merges(&self, namespace: NamespaceId) -> bool {
-        self.supports(Feature::Merges)
+        self.follows(Rule::MERGES)
             && self
                 .groups
                 .split_budget_used(namespace)

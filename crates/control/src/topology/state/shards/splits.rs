@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 use ringwood_types::{NamespaceId, NodeId, PartitionId};
 
 use crate::topology::command::Refused;
-use crate::topology::feature::Feature;
 use crate::topology::group::{Group, GroupId};
 use crate::topology::injected_bugs::Plant;
 use crate::topology::shard_table::{AbortReason, ShardState, ShardTable, SplitRefusal};
 use crate::topology::span::Boundary;
+use crate::topology::state::replay::Rule;
 use crate::topology::state::{Change, Changed, Groups, Topology};
 
 impl Topology {
@@ -64,7 +64,7 @@ impl Topology {
             return Err(SplitRefusal::Exhausted.into());
         }
         // A change of routing that was planned for one shard must not commit after this split.
-        if self.supports(Feature::RoutingChanges) && self.groups.of(namespace).count() == 1 {
+        if self.follows(Rule::SPLIT_RAISES_REVISION) && self.groups.of(namespace).count() == 1 {
             self.namespaces.raise_revision(namespace);
         }
         Arc::make_mut(&mut self.groups)
@@ -111,10 +111,7 @@ impl Topology {
     }
 
     pub(crate) fn begin_merge(&mut self, lower: GroupId, upper: u16) -> Change {
-        let feature = Feature::Merges;
-        if !self.supports(feature) {
-            return Err(Refused::NotUpgraded { feature });
-        }
+        self.require_rule(Rule::MERGES)?;
         let &Group {
             home,
             region,
@@ -202,10 +199,7 @@ impl Topology {
     }
 
     fn group_for_split(&self, id: GroupId) -> Result<&Group, Refused> {
-        let feature = Feature::Splits;
-        if !self.supports(feature) {
-            return Err(Refused::NotUpgraded { feature });
-        }
+        self.require_rule(Rule::SPLITS)?;
         self.groups.find(id)
     }
 

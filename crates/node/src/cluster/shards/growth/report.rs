@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_control::topology::{Boundary, Feature, GroupId};
+use ringwood_control::topology::{Boundary, GroupId};
 use ringwood_strong::boundary;
 use ringwood_strong::model::ShardId;
 use ringwood_types::NodeId;
@@ -115,7 +115,7 @@ impl Node {
     #[must_use]
     pub fn load_report(&self, request: &LoadRequest, mut lanes: Vec<LaneLoad>) -> LoadReport {
         let shards = lanes.iter_mut().flat_map(|lane| &mut lane.shards);
-        let is_full = self.supports(Feature::Merges) && self.shard_table_room_used() == 100;
+        let is_full = self.shard_table_room_used() == 100;
         for shard in shards.filter(|one| is_full || request.divide.contains(&one.group)) {
             let found = match shard.keys {
                 _ if is_full => Some(Division::NoRoom),
@@ -145,12 +145,9 @@ impl Node {
     }
 
     fn can_merge(&self, group: GroupId) -> bool {
-        self.supports(Feature::Merges)
-            && boundary::is_empty(self.engine(), group)
-                .inspect_err(
-                    |error| tracing::warn!(%group, %error, "cannot read a shard to merge it"),
-                )
-                .unwrap_or(false)
+        boundary::is_empty(self.engine(), group)
+            .inspect_err(|error| tracing::warn!(%group, %error, "cannot read a shard to merge it"))
+            .unwrap_or(false)
     }
 
     fn find_division(&self, group: GroupId) -> Option<Division> {

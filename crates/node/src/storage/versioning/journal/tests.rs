@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::slice;
 use std::sync::Arc;
 
-use ringwood_control::topology::Feature;
 use ringwood_env::faulty::{CrashMode, FaultPlan};
 use ringwood_env::{FaultyDisk, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::ReadTier;
@@ -13,7 +12,6 @@ use ringwood_protocol::causality::Answer;
 use ringwood_types::{DotSet, Epoch, Hlc, Record, RecordHead, Version};
 
 use super::*;
-use crate::identity::NodeFormat;
 use crate::namespace::Namespace;
 use crate::storage::{
     Change, MintItem, PartitionStore, Rejection, ReplicaState, ReplicatedVersion, StoreItem,
@@ -52,8 +50,8 @@ fn truncated_records_and_extreme_counters_cause_no_panic() {
 }
 
 #[test]
-fn journal_4_store_of_an_earlier_format_writes_only_the_earlier_clock_records() {
-    let replica = Replica::open(FaultyDisk::new(1), NodeFormat::of(Feature::LargeValues)).unwrap();
+fn journal_4_store_without_a_journal_writes_only_plain_clock_records() {
+    let replica = Replica::open(FaultyDisk::new(1), Journaling::Off).unwrap();
     assert!(replica.receive(1..=DUE));
     replica.store().fold_journal().unwrap();
     assert_eq!(replica.records(), (0, 8));
@@ -214,7 +212,7 @@ fn truncated_record_or_unknown_partition_is_reported_as_damage() {
         let (replica, mut batch) = (Replica::new(), Batch::new());
         (batch.put(replica.store().system().id(), &key_of(1), value)).unwrap();
         (replica.node.engine().write(&batch, Durability::Synced)).unwrap();
-        let opened = Replica::open(replica.disk.image(1), NodeFormat::of(Feature::BatchedLog));
+        let opened = Replica::open(replica.disk.image(1), Journaling::On);
         assert!(matches!(opened, Err(OpenError::DamagedSystemRecord { .. })));
     }
 }
@@ -257,10 +255,10 @@ struct Replica {
 
 impl Replica {
     fn new() -> Self {
-        Self::open(FaultyDisk::new(1), NodeFormat::of(Feature::BatchedLog)).unwrap()
+        Self::open(FaultyDisk::new(1), Journaling::On).unwrap()
     }
 
-    fn open(disk: FaultyDisk, format: NodeFormat) -> Result<Self, OpenError> {
+    fn open(disk: FaultyDisk, journaling: Journaling) -> Result<Self, OpenError> {
         let mut config = NodeConfig::new("store");
         config.engine.disk = Arc::new(disk.clone());
         config.engine.clock = Arc::new(ManualClock::new(NOW));
@@ -270,7 +268,9 @@ impl Replica {
         config.engine.log_segment_len = 1 << 20;
         config.partitions = PartitionCount::new(8);
         let node = Node::open(config)?;
-        node.shared.upgrade_format(format)?;
+        if journaling == Journaling::On {
+            node.shared.store.enable_journal();
+        }
         let namespace = node.namespace(DEFAULT_NAMESPACE).unwrap();
         Ok(Self {
             disk,
@@ -281,7 +281,7 @@ impl Replica {
 
     fn crash(self, mode: CrashMode) -> Self {
         self.disk.crash(mode);
-        Self::open(self.disk.image(1), NodeFormat::of(Feature::BatchedLog)).unwrap()
+        Self::open(self.disk.image(1), Journaling::On).unwrap()
     }
 
     fn store(&self) -> &PartitionStore {
@@ -400,4 +400,10 @@ fn delete(partition: PartitionId) -> Write<'static> {
         change: Change::Delete,
         context: Hlc::ZERO,
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Journaling {
+    Off,
+    On,
 }

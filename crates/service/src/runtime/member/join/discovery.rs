@@ -12,18 +12,18 @@ use std::time::Duration;
 use ringwood_control::bootstrap::{
     Answer, Election, PartitionsRequest, Phase, Record, Seed, Status, Wait,
 };
-use ringwood_control::topology::{Feature, NewNode, NodeRole, Refused};
+use ringwood_control::topology::NewNode;
 use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig, OpenError};
 use ringwood_protocol::Time;
-use ringwood_types::{NodeId, PartitionCount};
+use ringwood_types::NodeId;
 use ringwood_wire::handshake::{self, Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::time::{Instant, sleep};
 
-use super::demands;
 use super::error::{JOIN_TIMEOUT, JoinError};
 use super::record_file::{Progress, RecordFile};
 use super::seeds::Seeds;
+use super::{demands, floor};
 use crate::peer::{ConnectionError, PeerConfig, PeerListener, RpcHandler, join_call, poll_seed};
 
 /// Timeout of one join request.
@@ -182,8 +182,6 @@ impl Discovery {
         let deadline = Instant::now() + RPC_TIMEOUT;
         let cluster = match join_call(address, &self.config, &PartitionsRequest, deadline).await {
             Ok(cluster) => cluster,
-            // A release without this request creates only clusters of the default number.
-            Err(ConnectionError::Unsupported) => PartitionCount::DEFAULT,
             Err(error) => {
                 seeds.report(unanswered(address, &error));
                 return Ok(false);
@@ -197,11 +195,21 @@ impl Discovery {
     }
 
     /// Checks this node's protections against a member's demands, before a join request changes the
-    /// cluster. Returns `false` if the member did not answer.
+    /// cluster. Returns `false` if the member did not answer, or if its cluster is below the floor.
     async fn check_protections(&self, address: &str, seeds: &mut Seeds) -> Result<bool, JoinError> {
         match demands::ask(address, &self.config).await {
             Ok(report) => {
                 (self.store.protections.check(report.demanded)).map_err(OpenError::from)?
+            }
+            // Only the previous release lacks this request, and only its clusters can be below the floor.
+            Err(ConnectionError::Unsupported)
+                if floor::is_below_floor(address, &self.config).await =>
+            {
+                seeds.report(format!(
+                    "the cluster of the member at {address} has not finished its upgrade to the previous \
+                     release, so this node cannot join it; run `ringwood cluster upgrade finish` there"
+                ));
+                return Ok(false);
             }
             // The node checks the demands again when it receives the topology.
             Err(ConnectionError::Unsupported) => {}
@@ -225,13 +233,6 @@ impl Discovery {
             let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &self.config, &join, deadline).await {
                 Ok(JoinResponse::Accepted(welcome)) => return Ok(Some(*welcome)),
-                // A leader of an earlier release takes a coordinator's weight for a mistake.
-                Ok(JoinResponse::Refused(Refused::InvalidNode))
-                    if NodeRole::of_weight(self.me.weight) == NodeRole::Coordinator =>
-                {
-                    let feature = Feature::CoordinatorRole;
-                    return Err(JoinError::Refused(Refused::NotUpgraded { feature }));
-                }
                 Ok(JoinResponse::Refused(refused)) => return Err(JoinError::Refused(refused)),
                 Ok(JoinResponse::MemberRunning(node)) => {
                     return Err(JoinError::AlreadyRunning(node));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringwood_control::topology::Refused;
+use ringwood_control::topology::{FLOOR_PROTOCOL, Refused, Release};
 use ringwood_node::OpenError;
 use ringwood_types::{NodeId, PartitionCount};
 
@@ -70,6 +70,17 @@ pub enum JoinError {
          the service on this machine, or add a new node with an empty directory and another name"
     )]
     Succeeded(String),
+    /// The store predates the floor, and a peer is running an earlier release.
+    #[error(
+        "this data directory predates a finished upgrade to {floor}, and the member at {address} runs an \
+         earlier release than this node. Nothing was changed. Either stop all nodes before you start any with \
+         this release, or run {floor} on all nodes and then `ringwood cluster upgrade finish`",
+        floor = Release::of(FLOOR_PROTOCOL).version
+    )]
+    EarlierRelease {
+        /// The member's peer address.
+        address: String,
+    },
     /// The handshake with a member failed, and a retry would fail too.
     #[error("the handshake with {address} failed")]
     Handshake {

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ringwood_control::topology::Feature;
 use ringwood_env::SystemRandom;
 use ringwood_lsm::Options;
 use ringwood_node::rebuild_obstacle;
@@ -208,7 +207,7 @@ impl Rebuild {
                 return obstacle.map_or(Ok(()), Err);
             }
         }
-        Err("no serving member of this release responds".to_owned())
+        Err("no serving member responds".to_owned())
     }
 }
 
@@ -225,11 +224,6 @@ impl Member {
         let known =
             self.inspect(|cluster| Some((cluster.topology()?.clone(), cluster.status().members)));
         let ((topology, members), me) = (known.await??, self.node.identity().node);
-        if !topology.supports(Feature::SelfHealing) {
-            return Some(Some(
-                "the upgrade of the cluster to this release is not finished".to_owned(),
-            ));
-        }
         let active = topology
             .nodes()
             .filter(|one| one.state.is_active())

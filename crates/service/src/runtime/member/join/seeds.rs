@@ -271,10 +271,6 @@ fn diagnose(error: &ConnectionError) -> String {
              --peer-listen address instead of its --listen address"
                 .to_owned()
         }
-        ConnectionError::Unsupported => {
-            "runs an earlier release, which cannot found a cluster with --partitions; upgrade it"
-                .to_owned()
-        }
         ConnectionError::TlsUnanswered => format!("failed the handshake: {error}"),
         error if error.is_refusal() => format!("failed the handshake: {error}"),
         error => format!(

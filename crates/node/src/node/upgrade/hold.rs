@@ -1,8 +1,8 @@
 //! The upgrade hold of a standalone node. `cluster::feature_gate` implements the hold of a cluster.
 //!
-//! A standalone node normally has all features, and raises its format when it first uses one. A hold
-//! limits it to the features of one protocol version, so that this version's release can still open
-//! the store. The hold is a local register, which earlier releases ignore.
+//! A standalone node normally has all features, and raises its format when it first uses one that
+//! the previous release lacks. A hold limits it to the features of one protocol version, so that this
+//! version's release can still open the store. The hold is a local register.
 //!
 //! # Invariants
 //! - `hold-1`: the protocol never decreases while the node runs, and is never below the one that the
@@ -15,9 +15,9 @@ use ringwood_control::topology::{Release, Topology, UpgradeState};
 use ringwood_lsm::{Batch, Keyspace};
 use ringwood_wire::Encoded;
 
-use super::{Node, registers};
 use crate::error::{NodeError, OpenError};
 use crate::identity::NodeFormat;
+use crate::node::{Node, registers};
 
 const NOT_HELD: u16 = 0;
 
@@ -37,10 +37,10 @@ pub(crate) struct UpgradeHold {
 }
 
 impl UpgradeHold {
-    pub(super) const fn new(is_configured: bool, previous: Release) -> Self {
+    pub(in crate::node) fn new(is_configured: bool) -> Self {
         Self {
             is_configured,
-            previous: previous.protocol,
+            previous: Release::before(env!("CARGO_PKG_VERSION")).protocol,
             held: AtomicU16::new(NOT_HELD),
             is_decided: AtomicBool::new(false),
             lock: Mutex::new(()),
@@ -48,7 +48,10 @@ impl UpgradeHold {
     }
 
     /// Records in the first batch of a new store that there is no upgrade to this release to hold.
-    pub(super) fn initialize(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+    pub(in crate::node) fn initialize(
+        system: &Keyspace,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
         let key = registers::key_of(UpgradeState::REGISTER);
         batch.put(system.id(), &key, &UpgradeState::FINISHED.to_vec())?;
         Ok(())
@@ -112,11 +115,14 @@ impl Node {
     }
 
     /// Loads the hold, or sets the one that the configuration asks for. The node must not serve yet.
-    pub(super) fn open_upgrade_hold(&self) -> Result<(), OpenError> {
+    pub(in crate::node) fn open_upgrade_hold(&self) -> Result<(), OpenError> {
         let (hold, system) = (&self.shared.upgrade_hold, self.shared.store.system());
         let stored = system.get(&registers::key_of(UpgradeState::REGISTER))?;
         let mut state = stored.and_then(|value| UpgradeState::decode(&value).ok());
-        let needed = NodeFormat::load(system)?.first_protocol();
+        // On a full disk, the store may not have reached the floor yet.
+        let needed = NodeFormat::load(system)?
+            .max(NodeFormat::FLOOR)
+            .first_protocol();
         if hold.is_configured
             && self.shared.is_standalone()
             && needed.max(hold.previous) < Release::NEWEST.protocol
