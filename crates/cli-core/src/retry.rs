@@ -29,6 +29,7 @@ pub struct Retry {
     give_up_after: Duration,
     last_progress: Mutex<Instant>,
     retries: AtomicU64,
+    unknown_outcomes: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -44,6 +45,7 @@ impl Retry {
             give_up_after,
             last_progress: Mutex::new(Instant::now()),
             retries: AtomicU64::new(0),
+            unknown_outcomes: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         }
     }
@@ -66,8 +68,11 @@ impl Retry {
                 Err(error) if !error.is_worth_waiting() || self.is_over(began) => {
                     return Err(error);
                 }
-                Err(_) => {
+                Err(error) => {
                     self.retries.fetch_add(1, Ordering::Relaxed);
+                    if !error.had_no_effect() {
+                        self.unknown_outcomes.fetch_add(1, Ordering::Relaxed);
+                    }
                     thread::sleep(pause);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -98,6 +103,11 @@ impl Retry {
     /// Returns the number of retries so far, on all threads.
     pub fn retries(&self) -> u64 {
         self.retries.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of retried attempts that may have been applied, or may still be applied later.
+    pub fn unknown_outcomes(&self) -> u64 {
+        self.unknown_outcomes.load(Ordering::Relaxed)
     }
 
     /// Returns whether the retries must end. The time before a call `began` does not count, because the

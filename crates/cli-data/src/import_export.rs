@@ -11,12 +11,12 @@
 //!
 //! The formats share these modules:
 //! - `journal` has the state for resuming, and `summary` the progress and the totals.
-//! - `loss` names the data that a transfer cannot copy, and `policy` the settings.
+//! - `loss` names the data that a transfer cannot copy.
 //! - `window` sends the records of an import, and `workers` is a thread pool.
 //! - `pages` scans with retries, `leases` converts leases to expiry times, and `output` writes a file.
 //! - `collections` transfers hashes, sets, lists and sorted sets, and `large` transfers large values.
 //! - `put_item`, `values` and `value_field` encode and decode values.
-//! - `remote` serves the connections to other systems.
+//! - `remote` serves the connections to other systems, and `term` keeps other clients from a destination.
 
 mod collections;
 mod csv;
@@ -28,16 +28,16 @@ mod kind;
 mod large;
 mod leases;
 mod loss;
-mod mirror;
+pub(crate) mod mirror;
 mod ndjson;
 mod ndjson_import;
 mod output;
 mod pages;
-mod policy;
 mod put_item;
 mod redis;
 mod remote;
 mod summary;
+pub mod term;
 mod tree_export;
 mod tree_import;
 pub(super) mod value_field;
@@ -52,7 +52,8 @@ use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::privacy;
 use ringwood_cli_core::ui::output::Format;
 
-pub use self::mirror::Mirror;
+pub use self::mirror::{Mirror, switch};
+pub use self::redis::end_redis_import;
 
 /// Import a directory tree, NDJSON, CSV, or the data of Redis or etcd.
 #[derive(Subcommand, Debug)]

@@ -65,6 +65,8 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<()> {
 fn refuse_option(command: &str, options: &ArgMatches, namespace: &str) -> Option<UsageError> {
     let problem = match command {
         "namespace purge" if options.get_flag("all") => "with --all empties the whole trash",
+        "mirror" if options.get_flag("all") => "with --all copies all namespaces",
+        "namespace promote" if options.get_flag("all") => "with --all promotes every standby",
         "export rdb" if options.contains_id("as_database") => return None,
         _ if FOR_ALL_NAMESPACES.contains(&command) => "applies to all namespaces",
         _ if WITH_OWN_DEFAULT.contains(&command) && namespace == DEFAULT_NAMESPACE => {

@@ -46,6 +46,14 @@ impl Namespace {
         self
     }
 
+    /// Makes this handle's writes wait for the disk, even if the namespace's policy buffers them.
+    #[cfg(feature = "unstable-admin")]
+    #[must_use]
+    pub fn with_synced_writes(mut self) -> Self {
+        self.scope.is_synced = true;
+        self
+    }
+
     /// Sets the timeout of this handle's operations. [`Duration::MAX`] means no limit.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
@@ -94,14 +102,14 @@ impl Namespace {
         GetStream::new(self.scope.clone(), copy(key))
     }
 
-    /// Checks whether a key exists, without reading its value. It needs release 0.15.
+    /// Checks whether a key exists, without reading its value.
     pub fn exists(&self, key: impl AsRef<[u8]>) -> Exists {
         let (scope, key) = (self.scope.clone(), copy(key));
         Exists { scope, key }
     }
 
     /// Sets the time to live of a key, rounded up to whole seconds, or removes it with `None`. The key
-    /// keeps its value, and a concurrent put or delete always wins. An eventual namespace needs release 0.19.
+    /// keeps its value, and a concurrent put or delete always wins.
     pub fn expire(&self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Expire {
         Expire::new(self.scope.clone(), copy(key), ttl.into())
     }
@@ -114,8 +122,8 @@ impl Namespace {
     /// Replaces the value of a key with the result of `change`, which may run several times. `None`
     /// stands for a missing key, in the argument and in the result.
     ///
-    /// The key keeps its expiry time, unless you set [`Update::ttl`]. For a key that expires, this
-    /// needs release 0.17. The namespace must be strong or keep siblings. Any other could lose a
+    /// The key keeps its expiry time, unless you set [`Update::ttl`].
+    /// The namespace must be strong or keep siblings. Any other could lose a
     /// concurrent update, so the request fails with `CONDITION_UNSUPPORTED`.
     pub fn modify<V: Into<Bytes>>(
         &self,
@@ -124,20 +132,6 @@ impl Namespace {
     ) -> Update {
         let change = Box::new(move |old: Option<&[u8]>| change(old).map(Into::into));
         Update::new(self.scope.clone(), copy(key), change)
-    }
-
-    /// Like [`Namespace::modify`], but it also runs under last write wins, and replaces the key's
-    /// time to live with the namespace's default.
-    #[deprecated(
-        since = "0.17.0",
-        note = "use `modify`: `update` drops the key's TTL, and loses updates under last write wins"
-    )]
-    pub fn update<V: Into<Bytes>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        change: impl FnMut(Option<&[u8]>) -> Option<V> + Send + 'static,
-    ) -> Update {
-        self.modify(key, change).unguarded()
     }
 
     /// Runs several gets, puts and deletes in one request, and any increments beside it.
@@ -250,7 +244,7 @@ impl Namespace {
         Lease { scope, id }
     }
 
-    /// Lists all leases in the order of their ids. It needs release 0.15.
+    /// Lists all leases in the order of their ids.
     ///
     /// # Errors
     /// `FORBIDDEN` if the token is limited to a prefix, or the errors of any read.

@@ -14,7 +14,7 @@ use crate::model::Consistency;
 use crate::routing::{Place, Target};
 use crate::transport::Response;
 
-pub(crate) const DEFAULT_NAMESPACE: &str = "default";
+pub(crate) use ringwood_api::well_known::DEFAULT_NAMESPACE;
 
 #[derive(Clone)]
 pub(crate) struct Scope {
@@ -24,6 +24,8 @@ pub(crate) struct Scope {
     pub(crate) timeout: Duration,
     pub(crate) consistency: Option<Consistency>,
     pub(crate) sloppy: Option<bool>,
+    /// Whether writes are synced even if the policy of the namespace buffers them.
+    pub(crate) is_synced: bool,
 }
 
 /// The options that all writes of data have.
@@ -84,6 +86,8 @@ impl Scope {
         }
         if options.is_buffered {
             call.query("durability", "buffered");
+        } else if self.is_synced {
+            call.query("durability", "synced");
         }
         (call.method, call.target.any_replica) = (method, false);
         call

@@ -4,6 +4,8 @@
 //! An export writes the pages of a scan in key order and advances the journal after each page. A
 //! resumed export truncates the file to the length that the journal records.
 
+pub(super) mod policy;
+
 use std::io::Write;
 use std::path::{self, Path, PathBuf};
 
@@ -22,7 +24,6 @@ use super::leases;
 use super::loss::{Loss, LossArgs};
 use super::output::Output;
 use super::pages::{Pages, SnapshotArgs};
-use super::policy;
 use super::summary::Summary;
 
 /// The size of the first page. The server returns fewer items if the values are large.

@@ -216,18 +216,6 @@ pub(crate) struct Progress {
     pub(crate) at: Option<u64>,
     /// The last exported key.
     pub(crate) last_key: Option<Vec<u8>>,
-    /// The position of a mirror in the change feed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cursor: Option<String>,
-    /// Whether a mirror must still look for keys that only its destination has.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) needs_comparison: bool,
-    /// The uid of a mirror's source.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) source_uid: Option<String>,
-    /// The uid of a mirror's destination.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) destination_uid: Option<String>,
     /// Number of completed items.
     pub(crate) items: u64,
 }
@@ -243,18 +231,12 @@ pub(crate) struct ProgressFile {
 }
 
 impl ProgressFile {
-    /// Opens the file and returns the progress to resume from. Without a path, nothing is recorded.
+    /// Opens the file and returns the progress to resume from. Without a path, nothing is recorded. The
+    /// file is valid only in the client's namespace.
     ///
     /// # Errors
-    /// If the file belongs to another transfer or cannot be parsed.
-    pub(crate) fn open(path: Option<&Path>, what: String) -> Result<(Self, Progress)> {
-        Self::open_for(path, what, None)
-    }
-
-    /// Like [`Self::open`], for a journal that is valid only in the client's namespace.
-    ///
-    /// # Errors
-    /// Also if the file belongs to another namespace, or the server stays unavailable.
+    /// If the file belongs to another transfer or namespace, or cannot be parsed, or if the server stays
+    /// unavailable.
     pub(crate) fn open_bound(
         path: Option<&Path>,
         what: String,
@@ -381,7 +363,7 @@ mod tests {
     fn a_position_is_kept_until_the_end() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("position");
-        let open = |what: &str| ProgressFile::open(Some(&path), what.to_owned());
+        let open = |what: &str| ProgressFile::open_for(Some(&path), what.to_owned(), None);
         let (progress_file, mut progress) = open("x").unwrap();
         assert_eq!(progress.offset, 0);
         (progress.offset, progress.last_key) = (5, Some(b"\xff".to_vec()));

@@ -275,7 +275,7 @@ impl Lane {
 }
 
 /// Records the final results in `sent`, and keeps in `left` the items to send again. Returns a transient
-/// failure if any item is left.
+/// failure if any item is left, and prefers one whose write may still be applied.
 fn settle(
     left: &mut Vec<&Item>,
     results: &[Reply<ItemResult>],
@@ -294,7 +294,9 @@ fn settle(
             ("stored" | "deleted", _) => sent.push(Ok(item.value_len)),
             (_, Some(true)) => {
                 again.push(item);
-                transient = Some(result.json.clone());
+                if transient.is_none() || result.outcome.as_deref() != Some("not_applied") {
+                    transient = Some(result.json.clone());
+                }
             }
             _ => {
                 let name = result.key.clone().or_else(|| result.key64.clone());

@@ -8,16 +8,18 @@ use ringwood_cli_data::import_export;
 
 use crate::config::target::{SecondCluster, Target};
 
-/// Copy a namespace to another one of either mode, in this or another cluster.
+/// Copy a namespace, or keep a standby of it, in this or another cluster.
 ///
-/// The copy keeps content types and expiry times, and leaves out the keys of leases. After an
-/// interruption, the same command resumes. At the end it compares both sides, and exits with 6 if they
-/// differed.
+/// The copy keeps content types and expiry times, and leaves out the keys of leases. The destination is a
+/// standby meanwhile, which refuses the writes of other clients. After an interruption, the same command
+/// resumes on any machine. At the end it compares both sides, makes the destination writable, and exits
+/// with 6 if they differed.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  ringwood mirror sessions sessions-strong
-  ringwood mirror orders orders --follow --to-url standby.example:7400")]
+  ringwood mirror sessions sessions-copy
+  ringwood mirror orders orders --follow --to-url standby.example:7400
+  ringwood mirror --all --follow --to-url standby.example:7400")]
 pub(crate) struct Mirror {
     #[command(flatten)]
     mirror: import_export::Mirror,

@@ -46,7 +46,7 @@ const TABLE: [(Kind, [Cell; 9]); 13] = [
     (kinds::FIELD_TTLS,  [Equal, Equal, Equal, Equal, Equal,    COLLECTIONS,          COLLECTIONS,  Equal,    Equal]),
     (kinds::LEASES,      [Equal, Equal, Equal, Equal, LEASES,   LEASES,               LEASES,       LEASES,   LEASES]),
     (kinds::FUNCTIONS,   [Equal, Equal, Equal, Equal, Equal,    COLLECTIONS,          COLLECTIONS,  Equal,    Equal]),
-    (kinds::POLICIES,    [Equal, Equal, Equal, Equal, POLICY,   POLICY,               POLICY,       POLICY,   POLICY]),
+    (kinds::POLICIES,    [Equal, Equal, Equal, Equal, POLICY,   POLICY,               POLICY,       POLICY,   Equal]),
 ];
 
 #[test]
@@ -114,7 +114,8 @@ fn judge(expected: Cell, way: Way, result: &Result<[Contents; 2], Ran>) -> Resul
     let names = |ran: &Ran, text: &str| ran.code == 6 && ran.err.contains(text);
     let is_expected = match (expected, result) {
         (Equal, Ok([original, copy])) => {
-            original.data == copy.data && (original.policy == copy.policy || !way.copies_node())
+            let keeps_policy = way.copies_node() || way == Way::Mirror;
+            original.data == copy.data && (original.policy == copy.policy || !keeps_policy)
         }
         (Lost(loss), Err(ran)) => names(ran, &format!("--allow-loss {loss}")),
         (Skipped, Err(ran)) => names(ran, "skipped k"),

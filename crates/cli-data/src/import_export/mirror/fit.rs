@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use ringwood_api::error::Code;
-use ringwood_cli_core::client::{ClientError, split_siblings};
-use ringwood_cli_core::outcome::{Restated, UsageError};
+use ringwood_cli_core::client::split_siblings;
+use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::printable;
 
 use super::side::{Kind, Side, key_of};
+use crate::import_export::term::refusal;
 use crate::import_export::values;
 
 /// Checks that the destination's policy can represent the source's keys.
@@ -36,7 +37,7 @@ pub(super) fn check_policies(
         let what = format!("the keys of {}", describe(source));
         return Err(cannot_hold(destination, &what, help));
     }
-    if destination.policy.evict == Some(true) {
+    if destination.policy.evict == Some(true) && source.policy.evict != Some(true) {
         let help = "choose a destination that does not evict keys".to_owned();
         return Err(cannot_hold(
             destination,
@@ -63,31 +64,11 @@ pub(super) fn check_replace(destination: &Side) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a new copy may change the destination, and that the source's present keys fit.
-pub(super) fn check_start(
-    source: &Side,
-    destination: &Side,
-    is_empty: bool,
-    replace: bool,
-) -> Result<()> {
-    let name = destination.name();
-    if !is_empty && !replace {
-        return Err(refusal(
-            Code::NamespaceNotEmpty,
-            format!(
-                "the destination {name} has keys, and there is no journal of an earlier run; nothing was changed"
-            ),
-            "pass --replace to overwrite it and delete the keys that the source lacks, or name the \
-             earlier run's file with --journal",
-        ));
-    }
-    check_keys(source, destination)
-}
-
-/// Scans the source if the destination has a limit that the source lacks.
-fn check_keys(source: &Side, destination: &Side) -> Result<()> {
+/// Checks that the source's present keys fit. It scans them only if the destination has a lower limit.
+pub(super) fn check_keys(source: &Side, destination: &Side) -> Result<()> {
     let len_max = value_len_max(destination)?;
-    let quota = destination.policy.bytes_max;
+    let own_quota = source.policy.bytes_max.unwrap_or(u64::MAX);
+    let quota = (destination.policy.bytes_max).filter(|&quota| quota < own_quota);
     let reads_values = len_max < value_len_max(source)? || quota.is_some();
     if !reads_values && (destination.is_strong() || !source.is_strong()) {
         return Ok(());
@@ -152,10 +133,4 @@ fn cannot_hold(destination: &Side, what: &str, help: String) -> anyhow::Error {
     let destination = describe(destination);
     let message = format!("the destination {destination} cannot hold {what}; nothing was changed");
     UsageError::new(message).with_help(help).into()
-}
-
-/// Returns an error with the exit code of `code`.
-pub(super) fn refusal(code: Code, message: String, help: &str) -> anyhow::Error {
-    let help = help.to_owned();
-    anyhow::Error::from(ClientError::new(code, "")).context(Restated { message, help })
 }

@@ -171,7 +171,7 @@ impl Link {
     fn apply_page(&mut self, wait_ms: u64) -> Result<ChangesReply> {
         let mut page = self.read_page(wait_ms)?;
         let received = Instant::now();
-        let must_save = !page.events.is_empty() || self.position.cursor.is_none();
+        let must_save = !page.events.is_empty() || self.status.lag.is_none();
         let is_certain = self.write_page(&mut page)?;
         // Without a cursor, the next page would start at a later time and miss a delete.
         let can_repeat = self.position.cursor.is_some();

@@ -2,7 +2,7 @@
 //!
 //! A request to a frozen server blocks until its own timeout, which can exceed `--give-up-after`. The
 //! mirror therefore runs on a second thread. While it is blocked, the first thread prints the rising lag,
-//! and finally ends the command. The journal is valid at any time.
+//! and finally ends the command. The stored position is valid at any time.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,7 +17,7 @@ use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use serde::Serialize;
 
-use super::fit::refusal;
+use crate::import_export::term::refusal;
 
 /// The shortest time between two lines of one phase.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,10 +66,21 @@ struct Line {
     lag_seconds: Option<u64>,
 }
 
-pub(super) struct Monitor {
+/// A [`Line`] of `--all`.
+#[derive(Serialize)]
+struct NamedLine<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    #[serde(flatten)]
+    line: Line,
+}
+
+pub(crate) struct Monitor {
     format: Format,
+    /// The name with which each line begins, if the command mirrors several namespaces.
+    namespace: Option<String>,
     /// The retries of both sides.
-    pub(super) retry: Arc<Retry>,
+    pub(crate) retry: Arc<Retry>,
     latest: Mutex<Latest>,
 }
 
@@ -80,20 +91,35 @@ struct Latest {
 }
 
 impl Monitor {
+    /// Returns a monitor that prints only what it is told, and ends no request.
+    pub(crate) fn new(format: Format, give_up_after: Duration) -> Arc<Self> {
+        Self::for_namespace(format, give_up_after, None)
+    }
+
+    /// Like [`Self::new`], for one of several namespaces.
+    pub(crate) fn for_namespace(
+        format: Format,
+        give_up_after: Duration,
+        name: Option<&str>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            format,
+            namespace: name.map(str::to_owned),
+            retry: Arc::new(Retry::for_at_most(give_up_after)),
+            latest: Mutex::default(),
+        })
+    }
+
     /// Runs `mirror` on another thread, and returns its result.
     ///
     /// # Errors
-    /// Also if `retry` sees no progress for too long. The thread then ends with the process.
-    pub(super) fn run(
+    /// Also if no request succeeds for `give_up_after`. The thread then ends with the process.
+    pub(crate) fn run(
         format: Format,
-        retry: Arc<Retry>,
-        mirror: impl FnOnce(&Self) -> Result<Outcome> + Send + 'static,
+        give_up_after: Duration,
+        mirror: impl FnOnce(&Arc<Self>) -> Result<Outcome> + Send + 'static,
     ) -> Result<Outcome> {
-        let monitor = Arc::new(Self {
-            format,
-            retry,
-            latest: Mutex::default(),
-        });
+        let monitor = Self::new(format, give_up_after);
         let shared = Arc::clone(&monitor);
         let (running, ended) = mpsc::channel::<()>();
         let worker = thread::spawn(move || {
@@ -125,6 +151,21 @@ impl Monitor {
         let mut latest = self.lock();
         latest.reported = Some((Instant::now(), status));
         self.print_if_due(&mut latest, status)
+    }
+
+    pub(super) fn info(&self, text: &str) {
+        output::info(self.format, self.named(text));
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        output::warn(self.format, &self.named(text));
+    }
+
+    fn named(&self, text: &str) -> String {
+        match &self.namespace {
+            Some(name) => format!("{name}: {text}"),
+            None => text.to_owned(),
+        }
     }
 
     /// Reports for a blocked mirror, and fails if it has `waited` too long for a response.
@@ -167,9 +208,10 @@ impl Monitor {
             return Ok(());
         }
         latest.printed = Some((Instant::now(), line));
+        let namespace = self.namespace.as_deref();
         match self.format {
-            Format::Json => output::json(&mut io::stdout(), &line)?,
-            Format::Table => output::info(self.format, line.text()),
+            Format::Json => output::json(&mut io::stdout().lock(), &NamedLine { namespace, line })?,
+            Format::Table => self.info(&line.text()),
         }
         Ok(())
     }

@@ -16,19 +16,19 @@ use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::blocking::Wait;
+use ringwood_redis::collection::stream::record_from_json;
 use ringwood_redis::collection::{Element, Shape};
 use ringwood_redis::rdb::{Dialect, Encoder, FileWriter, Item, Key};
 use ringwood_redis::session::Database;
-use ringwood_service::data::record_from_json;
 
 use crate::import_export::collections::Parts;
-use crate::import_export::export::{PAGE, drop_content_type, name_of, newest};
+use crate::import_export::export::{PAGE, drop_content_type, name_of, newest, policy};
 use crate::import_export::large::{self, Download};
 use crate::import_export::loss::{Loss, LossArgs};
 use crate::import_export::output::Output;
 use crate::import_export::pages::{Pages, SnapshotArgs};
 use crate::import_export::summary::Summary;
-use crate::import_export::{leases, policy, values};
+use crate::import_export::{leases, values};
 
 /// The number of collections that are read at once. Each needs at least one request.
 const READERS: usize = 8;

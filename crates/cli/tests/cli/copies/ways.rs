@@ -107,7 +107,6 @@ impl Way {
         let format = match self {
             Self::Backup | Self::Point | Self::Checkpoint | Self::Rescue => return Ok(()),
             Self::Mirror => {
-                target.create(namespace);
                 return step(
                     source,
                     format!("mirror {name} {name} --to-url {}", target.server.url),

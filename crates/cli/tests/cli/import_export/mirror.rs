@@ -1,16 +1,20 @@
 //! The `mirror` command: copies between modes and clusters, refusals, and `--follow`.
 
+mod all;
+mod faults;
+mod standby;
+
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use ringwood_testkit::signal;
+use ringwood_testkit::{http, signal};
 use serde_json::{Value, json};
 
 use crate::support::{Ran, Server, must, run, spawn_piped, wait_for};
 
-/// Builds a `mirror` command whose journal is in `directory`.
+/// Builds a `mirror` command that runs in `directory`.
 fn mirror(node: &Server, directory: &Path, words: &str) -> Command {
     let mut command = node.command(&["mirror"]);
     command.args(words.split(' ')).current_dir(directory);
@@ -53,26 +57,70 @@ fn finish(mut child: Child) -> Ran {
     child.wait_with_output().unwrap().into()
 }
 
-/// Starts a node, and leaves the journal of a follower that has copied the key `a` of `from` to `to`.
-fn node_with_journal() -> (tempfile::TempDir, Server) {
-    let (directory, node) = Server::temporary();
-    must(&node, "namespace create from --keep-changes 1h");
-    must(&node, "namespace create to");
-    must(&node, "-n from put a original");
-    let mut follow = mirror(&node, directory.path(), "from to -o json --follow");
-    finish(spawn_piped(&mut follow)).assert_ok();
-    (directory, node)
+/// A mirror in the background. It is killed on drop.
+struct Running(Option<Child>);
+
+impl Running {
+    /// Starts a mirror with `--follow`.
+    fn start(node: &Server, directory: &Path, words: &str) -> Self {
+        let words = format!("{words} -o json --follow");
+        Self(Some(spawn_piped(&mut mirror(node, directory, &words))))
+    }
+
+    /// Like [`Self::start`], and waits for the first copy.
+    fn follow(node: &Server, directory: &Path, words: &str) -> Self {
+        let mut running = Self::start(node, directory, words);
+        wait_until_following(running.child());
+        running
+    }
+
+    fn child(&mut self) -> &mut Child {
+        self.0.as_mut().unwrap()
+    }
+
+    /// Waits until the mirror exits by itself.
+    fn ended(mut self) -> Ran {
+        wait_for(|| self.child().try_wait().unwrap());
+        self.0.take().unwrap().wait_with_output().unwrap().into()
+    }
+
+    /// Presses Ctrl-C.
+    fn finish(mut self) -> Ran {
+        signal(self.child(), "INT").unwrap();
+        self.ended()
+    }
 }
 
-/// Gives `name` to a new namespace that has its own key `a`. The name is never unused.
-fn replace_namespace(node: &Server, name: &str) {
-    must(node, "namespace create new --keep-changes 1h");
-    must(node, "-n new put a unrelated");
-    must(node, "namespace drop new --yes");
-    must(
-        node,
-        &format!("namespace undrop new --as {name} --replace --yes"),
-    );
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(mut child) = self.0.take() {
+            child.kill().unwrap();
+            let printed = child.wait_with_output().unwrap().stderr;
+            if std::thread::panicking() {
+                eprintln!("the mirror printed: {}", String::from_utf8_lossy(&printed));
+            }
+        }
+    }
+}
+
+fn keys(node: &Server, namespace: &str) -> String {
+    must(node, &format!("-n {namespace} keys")).out
+}
+
+fn wait_for_keys(node: &Server, namespace: &str, expected: &str) {
+    wait_for(|| (node.run(&["-n", namespace, "keys"]).out == expected).then_some(()));
+}
+
+fn ask(node: &Server, path: &str) -> Value {
+    http::ask(&node.url, &format!("/v1/namespaces/{path}")).unwrap()
+}
+
+/// Makes a standby a primary without asking its source.
+fn promote(node: &Server, namespace: &str) {
+    let current = ask(node, &format!("{namespace}/role"))["current"].take();
+    let body = json!({ "expected": current, "role": { "state": "primary" } });
+    let path = format!("/v1/namespaces/{namespace}/role");
+    http::call("PUT", &node.url, &path, &body.to_string()).unwrap();
 }
 
 #[test]
@@ -88,11 +136,12 @@ fn copy_keeps_values_types_and_expiry_times_in_both_directions() {
         .assert_ok();
 
     for words in ["default strong", "strong back"] {
-        let ran = run(&mut mirror(&node, directory.path(), words)).assert_ok();
+        let words = format!("{words} --allow-loss policy");
+        let ran = run(&mut mirror(&node, directory.path(), &words)).assert_ok();
         ran.assert_stderr("both sides are equal: 702 copied, 0 deleted, 702 compared");
     }
     assert!(contents(&node, "back") == contents(&node, "default"));
-    assert!(!directory.path().join("default.strong.mirror").exists());
+    must(&node, "-n strong put own value");
 }
 
 #[test]
@@ -114,8 +163,12 @@ fn leases_and_limits_are_losses_until_they_are_accepted_or_corrected() {
     let first = mirror("from to");
     first.assert_exit(6, "left out: 1, such as lock");
     first.assert_stderr("the keys without a lease are equal");
-    mirror("from to --allow-loss leases").assert_exit(6, "lacks: --default-ttl");
+    mirror("from to --allow-loss leases").assert_exit(6, "--mode eventual instead of strong");
+    must(&node, "namespace drop to --yes");
+    mirror("from to").assert_exit(6, "created to");
     must(&node, "namespace set to --default-ttl 2h");
+    mirror("from to --allow-loss leases").assert_exit(6, "--default-ttl 7200 instead of 3600");
+    must(&node, "namespace set to --default-ttl 1h");
     mirror("from to --allow-loss leases").assert_exit(0, "such as lock");
     assert_eq!(must(&node, "-n to keys").out, "plain\n");
 }
@@ -140,7 +193,7 @@ fn mirror_2_keys_of_the_destination_go_only_with_replace() {
     mirror("default copy").assert_exit(4, "has keys");
     mirror("default copy --replace").assert_exit(4, "is protected");
     mirror("copy copy --replace").assert_exit(2, "same namespace");
-    mirror("default missing").assert_exit(3, "cannot use the destination");
+    mirror("missing copy").assert_exit(3, "cannot use the source");
     assert_eq!(contents(&node, "copy"), before);
 
     must(&node, "namespace set copy --protected=false");
@@ -281,7 +334,6 @@ fn follower_copies_and_removes_set_elements_that_are_not_text() {
         &node,
         "namespace create from --conflicts or-set --keep-changes 1h",
     );
-    must(&node, "namespace create to --conflicts or-set");
     // The key is "s", a zero byte and the element 0xff.
     import(&node, "from", &[json!({ "key64": "cwD_", "value": "" })]);
     let follow = || {
@@ -294,93 +346,6 @@ fn follower_copies_and_removes_set_elements_that_are_not_text() {
     must(&node, "-n from set delete s");
     follow();
     assert_eq!(contents(&node, "to"), contents(&node, "from"));
-}
-
-#[test]
-fn mirror_2_journal_permits_no_change_of_another_node_or_of_a_protected_namespace() {
-    let ((directory, node), (_other, other)) = (Server::temporary(), Server::temporary());
-    let mirror = |words: &str| mirror(&node, directory.path(), words);
-    must(&node, "namespace create from --keep-changes 1h");
-    must(&node, "-n from put a new");
-    must(&node, "namespace create to --protected=true");
-    finish(spawn_piped(&mut mirror("from to -o json --follow"))).assert_ok();
-
-    must(&other, "namespace create to");
-    must(&other, "-n to put a own");
-    let ran = run(&mut mirror(&format!("from to --to-url {}", other.url)));
-    assert_eq!(must(&other, "-n to get a").out, "own");
-    ran.assert_stderr("belongs to another transfer");
-
-    must(&node, "-n to put b own");
-    run(&mut mirror("from to --replace")).assert_exit(4, "is protected");
-    assert_eq!(must(&node, "-n to get b").out, "own");
-}
-
-#[test]
-fn mirror_3_follower_stops_if_its_destination_is_replaced() {
-    let (directory, node) = node_with_journal();
-    let mirror = |words| mirror(&node, directory.path(), words);
-    let mut child = spawn_piped(&mut mirror("from to -o json --follow"));
-    wait_until_following(&mut child);
-    run(&mut mirror("from to")).assert_exit(2, "another mirror is using the journal");
-
-    replace_namespace(&node, "to");
-    must(&node, "-n from put b new");
-    wait_for(|| child.try_wait().unwrap());
-    let ran = Ran::from(child.wait_with_output().unwrap());
-    ran.assert_exit(4, "the destination to has been restored or created again");
-    assert_eq!(must(&node, "-n to keys").out, "a\n");
-
-    let mut restart = mirror("from to -o json --follow --replace");
-    finish(spawn_piped(&mut restart)).assert_ok();
-    assert_eq!(contents(&node, "to"), contents(&node, "from"));
-}
-
-#[test]
-fn mirror_3_journal_permits_no_change_of_a_new_destination() {
-    let (directory, node) = node_with_journal();
-    let mirror = |words| run(&mut mirror(&node, directory.path(), words));
-    must(&node, "namespace drop to --yes");
-    must(&node, "namespace create to");
-    must(&node, "-n to put a own");
-    for words in ["from to", "from to --follow"] {
-        mirror(words).assert_exit(4, "the destination to has been restored");
-    }
-    assert_eq!(must(&node, "-n to get a").out, "own");
-
-    // An empty destination has nothing to lose.
-    must(&node, "-n to delete a");
-    mirror("from to").assert_exit(0, "1 copied");
-}
-
-#[test]
-fn mirror_3_single_copy_takes_a_new_source_only_with_replace() {
-    let (directory, node) = node_with_journal();
-    let mirror = |words| run(&mut mirror(&node, directory.path(), words));
-    // An undrop keeps the uid, so only the cursor shows it.
-    must(&node, "namespace drop from --yes");
-    must(&node, "namespace undrop from");
-    mirror("from to").assert_exit(4, "the source has been restored");
-
-    replace_namespace(&node, "from");
-    mirror("from to").assert_exit(4, "the source from has been restored");
-    assert_eq!(must(&node, "-n to get a").out, "original");
-    mirror("from to --replace").assert_ok();
-    assert_eq!(must(&node, "-n to get a").out, "unrelated");
-}
-
-#[test]
-fn mirror_2_resumed_copy_spares_keys_although_the_destination_began_empty() {
-    let (directory, node) = node_with_journal();
-    let mirror = |words| run(&mut mirror(&node, directory.path(), words));
-    must(&node, "-n from delete a");
-    must(&node, "-n to put own value");
-    // The first run leaves the journal of a single copy, from which the second one resumes.
-    for _ in 0..2 {
-        mirror("from to").assert_exit(6, "destination has: 2; --replace deletes them");
-    }
-    assert_eq!(must(&node, "-n to keys").out, "a\nown\n");
-    mirror("from to --replace").assert_exit(0, "2 deleted");
 }
 
 #[test]

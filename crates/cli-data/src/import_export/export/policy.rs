@@ -1,15 +1,15 @@
-//! The settings of a namespace whose loss a transfer reports.
+//! The settings of a namespace whose loss an export reports.
 //!
-//! Exports and mirrors copy keys, and the user creates their destination. A destination without the
+//! An export copies keys, and the user creates their destination. A destination without the
 //! limits of its source accepts other writes, and keeps keys that the source would expire.
 
 use ringwood_api::json::Policy;
 
-use super::loss::Loss;
-use super::summary::Summary;
+use crate::import_export::loss::Loss;
+use crate::import_export::summary::Summary;
 
 /// Returns the options of the limits that `policy` has. These apply in every mode and are off by default.
-pub(super) fn limits(policy: &Policy) -> Vec<&'static str> {
+fn limits(policy: &Policy) -> Vec<&'static str> {
     let all = [
         ("--default-ttl", policy.default_ttl),
         ("--value-len-max", policy.value_len_max),
@@ -23,7 +23,11 @@ pub(super) fn limits(policy: &Policy) -> Vec<&'static str> {
 }
 
 /// Records that an export of the whole `namespace` omits its limits, if it has any.
-pub(super) fn drop_limits(namespace: &str, policy: &Policy, summary: &mut Summary) {
+pub(in crate::import_export) fn drop_limits(
+    namespace: &str,
+    policy: &Policy,
+    summary: &mut Summary,
+) {
     let limits = limits(policy);
     if !limits.is_empty() {
         let why = format!(

@@ -1,0 +1,110 @@
+//! `mirror --all`: a standby of a whole cluster.
+
+use ringwood_testkit::ports::free_address;
+
+use super::{Running, ask, contents, keys, mirror, promote, wait_for_keys};
+use crate::support::{Server, must, run, wait_for};
+use crate::upgrade::redis_reply;
+
+#[test]
+#[ignore = "slow"]
+fn standby_cluster_gets_every_namespace_and_survives_trouble_in_one() {
+    let ((directory, source), (_other, standby)) = (Server::temporary(), Server::temporary());
+    for words in [
+        "put a 1",
+        "counter add c 5",
+        "set add s x",
+        "namespace create orders --mode strong --shards 2 --default-ttl 1h",
+        "-n orders put a 1",
+        "namespace create taken",
+    ] {
+        must(&source, words);
+    }
+    // One namespace has never been used and has another mode, and one has keys of its own.
+    for words in [
+        "namespace create orders",
+        "namespace create taken",
+        "-n taken put own x",
+    ] {
+        must(&standby, words);
+    }
+    let words = format!("--all --to-url {}", standby.url);
+    let mut running = Running::start(&source, directory.path(), &words);
+    let has_policy = |name| {
+        let is_equal = || {
+            standby.run(&["-n", name, "keys"]).code == 0
+                && ask(&standby, name)["policy"] == ask(&source, name)["policy"]
+        };
+        wait_for(|| is_equal().then_some(()));
+    };
+    for name in ["default", "counters", "sets", "orders"] {
+        wait_for_keys(&standby, name, &keys(&source, name));
+        has_policy(name);
+        assert_eq!(contents(&standby, name), contents(&source, name));
+    }
+
+    for words in [
+        "namespace create later --conflicts siblings",
+        "-n later put b 2",
+        "namespace set orders --default-ttl none --bytes-max 1GiB",
+        "namespace drop sets --yes",
+    ] {
+        must(&source, words);
+    }
+    promote(&standby, "counters");
+    must(&source, "counter add d 1");
+    wait_for_keys(&standby, "later", "b\n");
+    has_policy("orders");
+    assert!(running.child().try_wait().unwrap().is_none());
+
+    let ran = running.finish();
+    ran.assert_exit(6, "taken: the destination taken has keys");
+    ran.assert_stderr("default: the source lacked --keep-changes");
+    ran.assert_stderr("counters: the destination counters has been promoted");
+    ran.assert_stderr("sets: the source has been dropped");
+    assert_eq!(
+        keys(&standby, "taken") + &keys(&standby, "counters"),
+        "own\nc\n"
+    );
+    assert_eq!(contents(&standby, "sets").len(), 1);
+    must(&standby, "-n orders put own x");
+}
+
+#[test]
+#[ignore = "slow"]
+fn standby_cluster_has_the_redis_databases_the_functions_and_the_mode_of_default() {
+    let directory = tempfile::tempdir().unwrap();
+    let [(source, from), (standby, to)] = ["source", "standby"].map(|name| {
+        let redis = free_address().unwrap().to_string();
+        let node = Server::start_with(&directory.path().join(name), &["--resp-listen", &redis]);
+        (node, redis)
+    });
+    let code = r"#!lua name=lib\nredis.register_function('seven', function() return 7 end)";
+    assert_eq!(
+        redis_reply(&from, &format!("FUNCTION LOAD \"{code}\"")),
+        "lib"
+    );
+    redis_reply(&from, "SELECT 3\r\nRPUSH list a");
+    must(&source, "namespace set default --mode strong --yes");
+    must(&source, "put a 1");
+
+    let words = format!("--all --to-url {}", standby.url);
+    run(&mut mirror(&source, directory.path(), &words)).assert_ok();
+    assert_eq!(redis_reply(&to, "FCALL seven 0"), ":7");
+    assert_eq!(redis_reply(&to, "SELECT 3\r\nRPUSH list b"), "+OK :2");
+    assert_eq!(
+        ask(&standby, "redis-3")["policy"],
+        ask(&source, "redis-3")["policy"]
+    );
+    assert_eq!(ask(&standby, "default")["policy"]["mode"], "strong");
+    assert_eq!(keys(&standby, "default"), "a\n");
+}
+
+#[test]
+fn all_needs_another_cluster_and_no_names() {
+    let (directory, node) = Server::temporary();
+    let mirror = |words: &str| run(&mut mirror(&node, directory.path(), words));
+    mirror("--all").assert_exit(2, "--to-url");
+    mirror(&format!("--all --to-url {}", node.url)).assert_exit(2, "the same cluster");
+    mirror(&format!("a b --all --to-url {}", node.url)).assert_exit(2, "cannot be used with");
+}
