@@ -77,9 +77,9 @@ def copy(site: Site, *args: str) -> Process:
 
 
 def copy_until_paused(site: Site, source: Etcd, paused: Process | None, *flags: str) -> Process:
-    """Starts an import, and pauses it or another process when it has created its namespace."""
+    """Starts an import, and pauses it or another process when its namespace is a standby."""
     process = copy(site, source.url, *flags)
-    while "policy" not in site.node.call("GET", "/v1/namespaces/etcd", may_fail=True):
+    while "standby" not in str(site.node.call("GET", "/v1/namespaces/etcd/role", may_fail=True)):
         assert process.poll() is None, process.describe_exit()
     (paused or process).send_signal(signal.SIGSTOP)
     return process
@@ -139,19 +139,34 @@ def changes_during_the_import(site: Site) -> None:
     source = Etcd(site)
     source.fill(50)
     target = Gateway(site.port)
-    for side, path, key, flags, code, text in [
-        (source, "kv/put", b"new", [], 1, "new has changed"),
-        (source, "kv/deleterange", b"new", [], 1, "new has changed"),
-        (target, "kv/put", b"stray", [], 1, "differs at the key stray"),
-        (source, "kv/put", b"new", ["--allow-writes"], 0, ""),
+    for path, flags, code, text in [
+        ("kv/put", [], 1, "new has changed"),
+        ("kv/deleterange", [], 1, "new has changed"),
+        ("kv/put", ["--allow-writes"], 0, ""),
     ]:
         site.node.call("DELETE", "/v1/namespaces/etcd", may_fail=True)
         before = source.contents()
         process = copy_until_paused(site, source, None, *flags)
-        side.call(path, key=key)
+        source.call(path, key=b"new")
+        assert "header" not in target.call("kv/put", may_fail=True, key=b"stray")
         process.send_signal(signal.SIGCONT)
         ends(process, code, text)
     assert target.contents() == before
+
+
+def failed_import_serves_no_client(site: Site) -> None:
+    source = Etcd(site)
+    source.put(b"a")
+    source.put(b"b" * 100_000)
+    assert copy(site, source.url).wait(PATIENCE) != 0
+    target = Gateway(site.port)
+    for path in "kv/range", "kv/put":
+        reply = target.call(path, may_fail=True, key=b"a")
+        assert "header" not in reply, reply
+    source.call("kv/deleterange", key=b"b" * 100_000)
+    ends(copy(site, source.url))
+    assert target.contents() == source.contents()
+    target.put(b"ours")
 
 
 def lease_that_ends_on_the_source(site: Site) -> None:
@@ -258,6 +273,7 @@ if __name__ == "__main__":
             exact_copy,
             existing_namespace,
             changes_during_the_import,
+            failed_import_serves_no_client,
             lease_that_ends_on_the_source,
             short_lease_outlasts_a_restart_of_the_source,
             cluster_that_loses_a_node,

@@ -7,11 +7,13 @@ import os
 import pty
 import signal
 import time
+from contextlib import suppress
 
 from harness import Site, await_equal, ends, interrupt, main, records
 from launcher import HOST, Process, wait_until
+from redis_client import Client, RefusedError
 from redis_data import differences, pairs, write_all
-from resp import Client, Server
+from redis_server import Server
 
 KEYS = 100
 
@@ -40,7 +42,13 @@ def assert_equal(site: Site, source: Server) -> None:
 
 def await_value(site: Site, key: str, value: object) -> None:
     target = Client(site.port)
-    wait_until(f"{key} has arrived", lambda: target("get", key) == str(value))
+
+    def has_arrived() -> bool:
+        with suppress(RefusedError):
+            return bool(target("get", key) == str(value))
+        return False
+
+    wait_until(f"{key} has arrived", has_arrived)
 
 
 def failover_chooses_the_real_replica(site: Site) -> None:
@@ -146,6 +154,50 @@ def writable_replica_is_compared_again(site: Site) -> None:
     source("set local 1")
     ends(interrupt(process))
     assert_equal(site, source)
+
+
+def clients_wait_for_the_end_or_a_promotion(site: Site) -> None:
+    source = filled(site)
+    source("move key1 1")
+    process = follow(site, source, "--replace")
+    target = Client(site.port)
+    for database in 1, 0:
+        target("select", database)
+        assert target.refuses("set early 1", "namespace promote")
+    process.kill()
+    position = "/v1/namespaces/redis-1/positions/standby"
+    wait_until("the lag grows", lambda: site.node.call("GET", position)["age_ms"] > 1500)
+    process = follow(site, source, "--replace")
+    ends(site.ringwood("namespace", "promote", "redis-1"))
+    assert process.wait(30) != 0
+    assert "redis-1 has been promoted" in process.output(), process.output()
+    ends(site.ringwood("namespace", "promote", "redis"))
+    for database, keys in (0, KEYS - 1), (1, 1):
+        target("select", database)
+        assert target("dbsize") == keys
+        target("set own 1")
+    ends(copy(site, source), 1, "already has keys")
+
+
+def failed_change_of_a_function_is_a_loss(site: Site) -> None:
+    source = filled(site)
+    if source.version < (7,):
+        return
+
+    def load(side: Client, library: str, function: str, result: int) -> None:
+        code = f"redis.register_function('{function}', function() return {result} end)"
+        side("function load", f"#!lua name={library}\n{code}")
+
+    target = Client(site.port)
+    load(target, "both", "shared", 1)
+    load(target, "ours", "taken", 1)
+    process = follow(site, source)
+    load(source, "both", "shared", 2)
+    load(source, "theirs", "taken", 2)
+    await_value(site, "count", source("incr count"))
+    ends(interrupt(process), 6, "a change of the functions has failed")
+    assert records(process, "lost")[-1]["lost"] == {"functions": 1}
+    assert target("fcall shared 0") == 2
 
 
 def empty_restart(site: Site) -> None:
@@ -463,6 +515,8 @@ if __name__ == "__main__":
             cut_off_replica_is_not_equal,
             stalled_replica_is_not_equal,
             writable_replica_is_compared_again,
+            clients_wait_for_the_end_or_a_promotion,
+            failed_change_of_a_function_is_a_loss,
             empty_restart,
             restart_from_an_old_snapshot,
             restart_from_a_current_snapshot,

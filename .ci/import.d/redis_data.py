@@ -5,7 +5,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from resp import Client, RefusedError, Server
+from redis_client import Client, RefusedError
+from redis_server import Server
 
 STREAM = "; ".join(
     [

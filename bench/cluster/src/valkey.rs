@@ -1,12 +1,12 @@
 //! Configures Valkey and Kvrocks, and sends them single commands in the Redis protocol.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use crate::http::connect;
 
@@ -50,42 +50,20 @@ pub(crate) fn configure_kvrocks(
     Ok(())
 }
 
-/// Appends a command to `out`.
-pub(crate) fn encode(words: &[&[u8]], out: &mut Vec<u8>) -> Result<()> {
-    write!(out, "*{}\r\n", words.len())?;
-    for word in words {
-        write!(out, "${}\r\n", word.len())?;
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
-    Ok(())
-}
-
 /// A blocking connection.
-pub(crate) struct Valkey(BufReader<TcpStream>);
+pub(crate) struct Valkey(Connection);
 
 impl Valkey {
     pub(crate) fn connect(server: SocketAddr, timeout: Duration) -> Result<Self> {
-        Ok(Self(BufReader::new(connect(server, timeout)?)))
+        Ok(Self(Connection::over(connect(server, timeout)?)))
     }
 
     /// Sends a command whose reply is a status, a number or a string, and returns the reply.
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        let mut request = Vec::new();
-        encode(words, &mut request)?;
-        self.0.get_mut().write_all(&request)?;
-        let mut line = String::new();
-        self.0.read_line(&mut line)?;
-        match line.trim_end().split_at_checked(1) {
-            Some(("+" | ":", status)) => Ok(status.into()),
-            Some(("$", len)) => {
-                let len: usize = len.parse()?;
-                let mut reply = vec![0; len + 2];
-                self.0.read_exact(&mut reply)?;
-                reply.truncate(len);
-                Ok(reply)
-            }
-            _ => bail!("the server responded with {line:?}"),
+        match self.0.call_bytes(words)? {
+            Value::Line(b'+' | b':', status) => Ok(status.into()),
+            Value::Bulk(bytes) => Ok(bytes),
+            other => bail!("the server responded with {other:?}"),
         }
     }
 

@@ -204,7 +204,7 @@ export class Client implements AsyncDisposable {
     return (await this.#executor.send<{ purged: number[] }>(call)).json.purged;
   }
 
-  /** Returns the release of one node, such as `0.15.0`. */
+  /** Returns the release of one node, such as `0.20.0`. */
   async serverVersion(): Promise<string> {
     const call = new Call("/v1/cluster/nodes/self", this.#timeoutMs);
     return (await this.#executor.send<{ version: string }>(call)).json.version;

@@ -53,8 +53,6 @@ export interface NamespaceJson {
 export class Executor {
   /** The functions that stop the background work of leases. */
   readonly onClose = new Set<() => void>();
-  /** The namespaces whose policy `update` has looked up for its warning. */
-  readonly checkedNamespaces = new Set<string>();
   readonly #config: Config;
   readonly #transport: Transport;
   readonly #monitor: Monitor;

@@ -30,15 +30,8 @@ export interface KeyRange {
 export interface RangeOptions extends KeyRange {
   /** The most entries to return. The default is 1,000. A limit of 0 only counts. */
   limit?: number;
-  /** The default is `key`. `create_revision` and `version_count` are deprecated aliases. */
-  order?:
-    | "key"
-    | "createRevision"
-    | "revision"
-    | "versionCount"
-    | "value"
-    | "create_revision"
-    | "version_count";
+  /** The default is `key`. */
+  order?: "key" | "createRevision" | "revision" | "versionCount" | "value";
   /** Also counts the whole range. */
   count?: boolean;
   reverse?: boolean;
@@ -304,14 +297,11 @@ export class Condition {
     return new Condition({ key64: base64(key), create_revision: revision.toString() });
   }
 
-  /**
-   * Compares the key's number of writes since its creation. A missing key has 0. `not_equal` is a
-   * deprecated alias of `notEqual`.
-   */
+  /** Compares the key's number of writes since its creation. A missing key has 0. */
   static versionCount(
     key: Data,
     count: number,
-    comparison: "equal" | "notEqual" | "less" | "greater" | "not_equal" = "equal",
+    comparison: "equal" | "notEqual" | "less" | "greater" = "equal",
   ): Condition {
     return new Condition({
       key64: base64(key),

@@ -45,7 +45,7 @@ import type { Moment, Revert, RevertOptions, Version } from "./past.js";
 import { CONDITIONS } from "./requests.js";
 import type { IncrementOptions, Requests, WriteOptions } from "./requests.js";
 import { Download, Resumable, Scan, Watch } from "./streams.js";
-import { UnguardedUpdate, Update, type Change, type UpdateOptions } from "./update.js";
+import { Update, type Change, type UpdateOptions } from "./update.js";
 
 export interface GetOptions {
   /** Lets any node respond, with a result of up to this age. */
@@ -164,19 +164,10 @@ export class Namespace {
    * first combines the concurrent values. Any other namespace throws `CONDITION_UNSUPPORTED`.
    *
    * The key keeps its content type and its lease. Without `ttlSeconds` it also keeps its expiry
-   * time, which needs a server of release 0.17.
+   * time.
    */
   async modify(key: Data, change: Change, options: UpdateOptions = {}): Promise<Buffer | null> {
     return new Update(this.#requests, key, options).run(change);
-  }
-
-  /**
-   * Like `modify`, but the key gets a new TTL as in `put`, and last write wins can lose an update.
-   * Both cases emit a `RingwoodWarning`.
-   * @deprecated Use `modify`.
-   */
-  async update(key: Data, change: Change, options: UpdateOptions = {}): Promise<Buffer | null> {
-    return new UnguardedUpdate(this.#requests, key, options).run(change);
   }
 
   /** Iterates over entries in key order. */

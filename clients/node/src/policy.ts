@@ -41,14 +41,6 @@ export interface PolicyChange {
   shardsMax?: number;
   /** The size above which a shard splits. */
   splitBytes?: number;
-  /** @deprecated Use `defaultTtlSeconds`. */
-  default_ttl?: number | null;
-  /** @deprecated Use `bytesMax`. */
-  bytes_max?: number | null;
-  /** @deprecated Use `requestsPerSecond`. */
-  requests_per_second?: number | null;
-  /** @deprecated Use `keepVersionsSeconds`. */
-  keep_versions_seconds?: number | null;
 }
 
 /** The policy of a new namespace. These fields are fixed afterwards. */
@@ -60,16 +52,11 @@ export interface Policy extends PolicyChange {
   partitioning?: "hash" | "range";
   /** It must equal the replication factor of the cluster. */
   replicas?: number;
-  /** @deprecated Use `autoSplit`. */
-  auto_split?: true;
 }
 
 export interface NamespaceInfo {
   name: string;
-  /**
-   * A field that has its default may be missing. Each field also has its name in the HTTP API, such
-   * as `default_ttl`, as a deprecated alias.
-   */
+  /** A field that has its default may be missing. */
   policy: Policy & Record<string, unknown>;
   /** The region whose replicas vote in a strong namespace, if the cluster has regions. */
   home?: string;
@@ -99,13 +86,6 @@ const CHANGEABLE = [
   "splitBytes",
 ];
 const FIXED = ["mode", "conflicts", "shards", "partitioning", "replicas", "home"];
-const DEPRECATED = [
-  "default_ttl",
-  "bytes_max",
-  "requests_per_second",
-  "keep_versions_seconds",
-  "auto_split",
-];
 /** The server may omit a field that has its default. */
 const DEFAULTS: Fields = {
   read_consistency: "quorum",
@@ -123,26 +103,18 @@ const DEFAULTS: Fields = {
 /** Checks the fields of a new policy or of a change, and gives them the names of the HTTP API. */
 export function policyJson(policy: Policy, isNew: boolean): Fields {
   if (typeof policy !== "object") throw new TypeError("the policy must be an object");
-  const given = Object.entries(policy).map(([name, value]): [string, unknown] => [
-    DEPRECATED.includes(name) ? clientName(name) : name,
-    value,
-  ]);
-  only(Object.fromEntries(given), ...CHANGEABLE, ...(isNew ? FIXED : []));
+  only(policy as Fields, ...CHANGEABLE, ...(isNew ? FIXED : []));
   const json: Fields = {};
-  for (const [name, value] of given.filter(([, value]) => value !== undefined)) {
+  for (const [name, value] of Object.entries(policy as Fields)) {
     if (typeof value === "number") whole(name, value);
-    const field = serverName(name);
-    if (field in json && json[field] !== value) {
-      throw new TypeError(`pass either ${name} or its deprecated alias ${field}`);
-    }
-    json[field] = value;
+    if (value !== undefined) json[serverName(name)] = value;
   }
   return json;
 }
 
 export function infoOfJson({ name, policy, home }: InfoJson): NamespaceInfo {
   const renamed = Object.entries(policy).map(([field, value]) => [clientName(field), value]);
-  return { name, policy: { ...Object.fromEntries(renamed), ...policy }, ...(home && { home }) };
+  return { name, policy: Object.fromEntries(renamed) as Fields, ...(home && { home }) };
 }
 
 /** Throws `NAMESPACE_EXISTS` unless the policy of the namespace has the wanted values. */

@@ -1,10 +1,7 @@
 // Read-modify-write of one key.
-//
-// `modify` is safe, or refuses to write. `update` can lose a write or a TTL. Programs depend on it,
-// so it still writes, and emits a warning.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { expected, fromProblem, RingwoodError, transient, warn } from "./errors.js";
+import { expected, fromProblem, RingwoodError, transient } from "./errors.js";
 import { ATTEMPT_MIN_MS, backoff } from "./executor.js";
 import { only, toBytes, type Data, type Entry, type ValueOptions } from "./model.js";
 import type { Read, Requests, WriteOptions } from "./requests.js";
@@ -27,7 +24,7 @@ export class Update {
   readonly #deadline: number;
 
   constructor(
-    protected readonly requests: Requests,
+    private readonly requests: Requests,
     private readonly key: Data,
     private readonly options: UpdateOptions,
   ) {
@@ -39,7 +36,7 @@ export class Update {
     const { merge } = this.options;
     for (let conflicts = 1; ; conflicts++) {
       const read = await this.#read();
-      if (!read.headers["ringwood-revision"]) await this.checkPolicy();
+      if (!read.headers["ringwood-revision"]) await this.#checkPolicy();
       let old = read.entries[0]?.value ?? null;
       if (read.problem && read.entries.length > 1) {
         if (!merge) throw fromProblem(read.problem);
@@ -62,14 +59,14 @@ export class Update {
   }
 
   async #read(): Promise<Read> {
-    const read = await this.inTime().read(this.key);
+    const read = await this.#inTime().read(this.key);
     if (read.headers["ringwood-replicas"] !== "one") return read;
     // A strong namespace has served a stale read, which may lack the key.
-    return this.inTime().with({ consistency: "quorum" }).read(this.key);
+    return this.#inTime().with({ consistency: "quorum" }).read(this.key);
   }
 
   async #write({ entries, headers }: Read, value: Buffer | null): Promise<void> {
-    const requests = this.inTime();
+    const requests = this.#inTime();
     const [old] = entries;
     const guard: WriteOptions = { context: headers["ringwood-context"] };
     if (headers["ringwood-revision"]) guard.ifUnchanged = old;
@@ -77,16 +74,16 @@ export class Update {
       const { ttlSeconds } = this.options;
       const { contentType, lease } = old ?? {};
       const call = requests.store(this.key, value, { ...guard, ttlSeconds, contentType, lease });
-      if (old && ttlSeconds === undefined) call.query(this.expiry(entries));
+      if (old && ttlSeconds === undefined) call.query(this.#expiry(entries));
       await requests.executor.send(call);
     } else if (old) {
       await requests.executor.send(requests.delete(this.key, guard));
     }
   }
 
-  protected async checkPolicy(): Promise<void> {
+  async #checkPolicy(): Promise<void> {
     // The policy is not cached, because the namespace may be created again with another one.
-    if (await this.inTime().keepsSiblings()) return;
+    if (await this.#inTime().keepsSiblings()) return;
     throw new RingwoodError(
       "CONDITION_UNSUPPORTED",
       `the namespace ${this.requests.name} can lose concurrent updates; use a strong namespace, ` +
@@ -95,47 +92,14 @@ export class Update {
   }
 
   /** Returns the parameters of a put whose value expires with the last of `entries`. */
-  protected expiry(entries: Entry[]): Expiry {
+  #expiry(entries: Entry[]): Expiry {
     const last = Math.max(...entries.map(({ expiresAt }) => expiresAt?.getTime() ?? Infinity));
     return last === Infinity ? { ttl: "never" } : { expires_at: last };
   }
 
-  protected inTime(): Requests {
+  #inTime(): Requests {
     const timeoutMs = this.#deadline - performance.now();
     if (timeoutMs > 0) return this.requests.with({ timeoutMs });
     throw transient("TIMED_OUT", "the update ran out of time before its write");
-  }
-}
-
-/**
- * One call of `update`, which has a warning in place of each guard.
- * @internal
- */
-export class UnguardedUpdate extends Update {
-  protected override async checkPolicy(): Promise<void> {
-    const { name, executor } = this.requests;
-    if (executor.checkedNamespaces.has(name)) return;
-    executor.checkedNamespaces.add(name);
-    try {
-      if (await this.inTime().keepsSiblings()) return;
-      warn(
-        "RINGWOOD_LOST_UPDATE",
-        `update() can lose concurrent updates in the namespace ${name}. Use modify() in a strong ` +
-          "namespace, or in one that keeps siblings.",
-      );
-    } catch {
-      executor.checkedNamespaces.delete(name);
-    }
-  }
-
-  protected override expiry(entries: Entry[]): Expiry {
-    if (entries.some((entry) => entry.expiresAt)) {
-      warn(
-        "RINGWOOD_TTL_REPLACED",
-        "update() replaces the key's TTL with the namespace's default, so the key may never " +
-          "expire. Use modify(), which keeps the expiry time, or pass ttlSeconds.",
-      );
-    }
-    return {};
   }
 }

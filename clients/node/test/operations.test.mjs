@@ -23,7 +23,7 @@ const create = (policy = { mode: "strong" }) =>
   client.ensureNamespace(`node-${namespaces++}`, policy);
 const fails = (code, promise) => assert.rejects(promise, { code, outcome: "not_applied" });
 const column = (rows, field) => rows.map((row) => row[field]);
-const createKept = () => create({ mode: "strong", keep_versions_seconds: 3600 });
+const createKept = () => create({ mode: "strong", keepVersionsSeconds: 3600 });
 const momentBetweenWrites = () => sleep(20).then(() => sleep(20, new Date()));
 
 test("any key and value survive a round trip", async () => {
@@ -117,7 +117,7 @@ test("conditions guard writes", async () => {
   await kv.txn({ when: [Condition.exists("k")], then: [Op.deletePrefix("k")] });
   await Promise.all([1, 2, 3].map(() => kv.modify("k", async (old) => `${old}!`)));
   assert.equal((await kv.get("k")).text, "null!!!");
-  await kv.update("k", () => null);
+  await kv.modify("k", () => null);
   assert.equal(await kv.get("k"), null);
 });
 
@@ -143,9 +143,9 @@ test("an update merges siblings of any size", async () => {
   assert.ok((await kv.siblings("k"))[1].value.equals(LARGE));
   await fails(
     "SIBLINGS",
-    kv.update("k", (old) => old),
+    kv.modify("k", (old) => old),
   );
-  await kv.update("k", (old) => old.subarray(0, 7), { merge: Buffer.concat });
+  await kv.modify("k", (old) => old.subarray(0, 7), { merge: Buffer.concat });
   assert.equal((await kv.get("k")).text, "small\x00\x01");
 });
 
@@ -199,7 +199,7 @@ test("a lock excludes and fences", async () => {
   const lock = (options) => kv.lock("lock", { ttlSeconds: 600, ...options });
   const first = await lock();
   await kv.put("attached", "v", { lease: first.id });
-  await kv.update("attached", () => "w");
+  await kv.modify("attached", () => "w");
   await fails("LOCK_HELD", lock({ waitMs: 0 }));
   await assert.rejects(lock({ signal: AbortSignal.timeout(50) }), { name: "TimeoutError" });
   assert.ok((await kv.txn({ when: [first.condition] })).succeeded && !first.lost);
@@ -303,20 +303,15 @@ test("modify keeps the latest expiry time", async () => {
   }
 });
 
-test("unsafe calls warn once, and still write", async (context) => {
+test("a missing revision warns once, and still writes", async (context) => {
   const { mock } = context.mock.method(process, "emitWarning", () => {});
   const kv = await create({});
   for (const value of ["a", "b"]) {
     await kv.put("k", value, { ifRevision: (await kv.get("k"))?.revision, ttlSeconds: 600 });
-    await kv.update("k", (old) => `${old}!`);
   }
-  assert.equal((await kv.get("k")).text, "b!");
+  assert.equal((await kv.get("k")).text, "b");
   const codes = mock.calls.map((call) => call.arguments[1].code);
-  assert.deepEqual(codes, [
-    "RINGWOOD_NO_CONDITION",
-    "RINGWOOD_LOST_UPDATE",
-    "RINGWOOD_TTL_REPLACED",
-  ]);
+  assert.deepEqual(codes, ["RINGWOOD_NO_CONDITION"]);
 });
 
 test("console.log and JSON.stringify show the value of an entry", async () => {
@@ -373,13 +368,13 @@ test("a scan has a limit, and keys are counted", async () => {
 });
 
 test("a default TTL and a quota are set and altered", async () => {
-  const wanted = { default_ttl: 600, bytes_max: 1e6, requests_per_second: null, evict: false };
+  const wanted = { defaultTtlSeconds: 600, bytesMax: 1e6, requestsPerSecond: null, evict: false };
   await (await client.ensureNamespace("limited", wanted)).put("k", "v");
   assert.ok((await (await client.ensureNamespace("limited", wanted)).get("k")).expiresAt);
-  await fails("NAMESPACE_EXISTS", client.ensureNamespace("limited", { bytes_max: 5 }));
-  await assert.rejects(client.alterNamespace("limited", { bytes_max: NaN }), RangeError);
-  const { policy } = await client.alterNamespace("limited", { default_ttl: null });
-  assert.deepEqual([policy.default_ttl, policy.bytes_max], [null, 1e6]);
+  await fails("NAMESPACE_EXISTS", client.ensureNamespace("limited", { bytesMax: 5 }));
+  await assert.rejects(client.alterNamespace("limited", { bytesMax: NaN }), RangeError);
+  const { policy } = await client.alterNamespace("limited", { defaultTtlSeconds: null });
+  assert.deepEqual([policy.defaultTtlSeconds, policy.bytesMax], [null, 1e6]);
 });
 
 test("the trash returns the chosen namespace", async () => {
@@ -429,7 +424,7 @@ test("the past is read, and never looks like a missing key", async () => {
 test("a version without a time never selects the present", async () => {
   const kv = await client.ensureNamespace("node-undated", { mode: "strong" });
   await kv.put("k", "good");
-  await client.alterNamespace("node-undated", { keep_versions_seconds: 3600 });
+  await client.alterNamespace("node-undated", { keepVersionsSeconds: 3600 });
   await momentBetweenWrites();
   await kv.put("k", "bad");
   const [bad, good] = await kv.versions("k");
@@ -509,18 +504,17 @@ test("every field of a policy has an option in camel case", async () => {
   await assert.rejects(client.alterNamespace("default", { mode: "strong" }), TypeError);
 });
 
-test("levels and protection are set, and old names stay valid", async () => {
+test("levels and protection are set", async () => {
   const name = "node-policy";
   const policy = { readConsistency: "one", protected: true, evict: false };
   await client.ensureNamespace(name, { ...policy, defaultTtlSeconds: 600 });
-  await client.ensureNamespace(name, { ...policy, default_ttl: 600 });
   await fails("NAMESPACE_EXISTS", client.ensureNamespace(name, { protected: false }));
   await fails("NAMESPACE_PROTECTED", client.dropNamespace(name));
   await client.alterNamespace(name, { writeConsistency: "all", protected: false });
   const found = (await client.describeNamespace(name)).policy;
-  const values = [found.writeConsistency, found.defaultTtlSeconds, found.default_ttl];
-  assert.deepEqual(values, ["all", 600, 600]);
-  await assert.rejects(client.alterNamespace(name, { bytesMax: 1, bytes_max: 2 }), /either/);
+  const values = [found.writeConsistency, found.defaultTtlSeconds];
+  assert.deepEqual(values, ["all", 600]);
+  await assert.rejects(client.alterNamespace(name, { bytes_max: 2 }), TypeError);
   await client.dropNamespace(name);
   const when = [Condition.versionCount("k", 1, "notEqual")];
   const then = [Op.getRange({ order: "createRevision" })];

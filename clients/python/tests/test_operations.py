@@ -117,8 +117,8 @@ def test_conditions_guard_writes(kv):
     result = kv.txn(when=when, otherwise=[Op.get("k")])
     assert not result and result.results[0].entry.text == "3"
     assert kv.txn(when=[Condition.exists("k")], then=[Op.delete_prefix("k")])
-    assert kv.update("k", lambda old: repr(old)) == b"None"
-    assert kv.update("k", lambda _: None) is kv.get("k") is None
+    assert kv.modify("k", lambda old: repr(old)) == b"None"
+    assert kv.modify("k", lambda _: ringwood.DELETE) is kv.get("k") is None
 
 
 def test_batch_reports_each_item(client):
@@ -135,8 +135,8 @@ def test_update_merges_siblings_of_any_size(client):
     kv.put("k", "small")
     assert [entry.value for entry in kv.siblings("k")] == [b"small", LARGE]
     with fails("SIBLINGS"):
-        kv.update("k", lambda old: old)
-    kv.update("k", lambda old: old[:7], merge=b"".join)
+        kv.modify("k", lambda old: old)
+    kv.modify("k", lambda old: old[:7], merge=b"".join)
     assert kv.get("k").value == b"small" + LARGE[:2]
 
 
@@ -188,7 +188,7 @@ def test_watch_continues_a_scan_and_ends_when_closed(kv):
 def test_lock_excludes_and_fences(kv):
     with kv.lock("lock", ttl=600) as first:
         kv.put("attached", "v", lease=first.id)
-        kv.update("attached", lambda old: old * 2)
+        kv.modify("attached", lambda old: old * 2)
         with fails("LOCK_HELD"):
             kv.lock("lock", ttl=600, wait=0)
         assert kv.txn(when=[first.condition]) and not first.lost
@@ -294,20 +294,11 @@ def test_modify_keeps_the_latest_expiry_time(client: Client, kv: Namespace) -> N
 
 def test_unsafe_calls_warn_at_their_line_and_still_write() -> None:
     with Client(URL, token=TOKEN, ca_file=CA, timeout=60) as client:
-        eventual, strong = client.namespace(), client.ensure_namespace(next(NAMES), mode="strong")
-        for kv, text, write in [
-            (
-                eventual,
-                "no condition",
-                lambda kv: kv.put("k", "new", if_revision=kv.get("k").revision),
-            ),
-            (eventual, "lose concurrent", lambda kv: kv.update("k", lambda _: "new", ttl=600)),
-            (strong, "TTL", lambda kv: kv.update("k", lambda _: "new")),
-        ]:
-            kv.put("k", "old", ttl=600)
-            with pytest.warns(RuntimeWarning, match=text) as warnings:
-                write(kv)
-            assert (warnings.pop(RuntimeWarning).filename, kv.get("k").text) == (__file__, "new")
+        kv = client.namespace()
+        kv.put("k", "old")
+        with pytest.warns(RuntimeWarning, match="no condition") as warnings:
+            kv.put("k", "new", if_revision=kv.get("k").revision)
+        assert (warnings.pop(RuntimeWarning).filename, kv.get("k").text) == (__file__, "new")
 
 
 def test_every_duration_may_be_a_timedelta(connect: Callable[..., Client]) -> None:

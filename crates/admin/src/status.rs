@@ -30,6 +30,7 @@ use crate::cluster::regions;
 use crate::encryption;
 
 pub(crate) use observer::observe_events;
+pub(crate) use sizes::estimate as estimate_sizes;
 
 /// The operations that report this node's health and metrics.
 #[derive(Clone, Copy)]
@@ -64,7 +65,7 @@ impl<'a> Status<'a> {
                 batch_items: node.batch_items_max(),
                 batch_len: limits.batch_len,
                 value_len: limits.value_len,
-                object_len: Some(limits.streamed_len_max()),
+                object_len: limits.streamed_len_max(),
             },
             encryption: encryption::describe(self.backend),
             checkpoint: checkpoint.map(|progress| CheckpointState {
@@ -229,6 +230,7 @@ impl<'a> Status<'a> {
         encryption::render_metrics(backend, page);
         cluster_metrics::render_routing(&backend.node, page);
         quotas::render_metrics(&backend.node, page);
+        crate::standbys::render_metrics(backend, page).await;
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
             cluster_metrics::render(&backend.node, &engine, &snapshot, page);

@@ -72,7 +72,6 @@ pub fn headroom(memory_budget: usize) -> usize {
 
 /// Releases free memory. Takes a few milliseconds, during which allocations may block.
 pub fn release() {
-    ringwood_lsm::release_memory();
     // SAFETY: `mi_collect` takes no pointers, is thread-safe, and touches only free memory.
     unsafe { libmimalloc_sys::mi_collect(true) };
     // C libraries such as zstd use the system allocator.

@@ -1,7 +1,7 @@
 //! Decodes the text files that users supply: data files, token files and configuration files.
 //!
-//! Editors and shells save text as UTF-8, as UTF-8 with a byte order mark (BOM), or as UTF-16.
-//! [`TextReader`] turns all of them into UTF-8 without a BOM. It never guesses a legacy encoding and
+//! A byte order mark (BOM) selects UTF-8 or UTF-16, and text without one is UTF-8.
+//! [`TextReader`] turns all of them into UTF-8 without a BOM. It never guesses an encoding and
 //! never replaces a character, because either would change the user's data silently. It returns the
 //! text before the first undecodable byte, and then an [`io::ErrorKind::InvalidData`] error that
 //! names the line.
@@ -17,6 +17,7 @@ use std::fs::File;
 use std::io::{self, BufRead, Cursor, ErrorKind, Read};
 use std::path::Path;
 
+use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::outcome::{UsageError, unreadable};
@@ -120,24 +121,17 @@ pub struct TextReader<'a> {
 }
 
 impl<'a> TextReader<'a> {
-    /// Detects the encoding from the first four bytes of `input`.
+    /// Starts to decode `input`.
     ///
     /// # Errors
-    /// If `input` cannot be read, or starts like UTF-32 or a compressed file.
+    /// If `input` cannot be read, or starts like a compressed file.
     pub fn new(mut input: impl Read + 'a) -> io::Result<Self> {
         let mut head = Vec::new();
         input.by_ref().take(4).read_to_end(&mut head)?;
         if let Some(why) = unsupported(&head) {
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         }
-        // The decoder needs a BOM. Without one, UTF-16 shows as a zero byte in the first character.
-        let bom: &[u8] = match head[..] {
-            [1..=0x7f, 0, ..] => b"\xff\xfe",
-            [0, 1..=0x7f, ..] => b"\xfe\xff",
-            _ => b"",
-        };
-        let head = [bom, &head].concat();
-        let is_utf16 = matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        let is_utf16 = Encoding::for_bom(&head).is_some_and(|(encoding, _)| encoding != UTF_8);
         let decoded = DecodeReaderBytesBuilder::new()
             .utf8_passthru(true)
             .strip_bom(true)
@@ -172,15 +166,29 @@ impl<'a> TextReader<'a> {
                 error.error_len().is_some() || read == 0,
             ),
         };
-        self.line += newlines(&bytes[..self.valid]);
+        // UTF-16 without a BOM can be valid UTF-8, and UTF-32 valid UTF-16. Both then have a zero in
+        // their first line. Later lines may have zeros, because a CSV cell can hold any character.
+        let text = &bytes[..self.valid];
+        if self.line == 1
+            && let Some(at) = memchr::memchr2(0, b'\n', text)
+            && text[at] == 0
+        {
+            (self.start, self.valid, self.is_at_error) = (at, at, true);
+            return Ok(true);
+        }
+        self.line += newlines(text);
         Ok(self.end > 0)
     }
 
     fn error(&self) -> io::Error {
-        let fault = if self.is_utf16 {
+        let byte = self.buffer[self.valid];
+        let fault = if byte == 0 {
+            "has a zero byte, as in UTF-32, or in UTF-16 without a byte order mark; save the file as \
+             UTF-8, or convert it with a command such as `iconv -f UTF-16LE -t UTF-8`"
+                .to_owned()
+        } else if self.is_utf16 {
             "has a damaged UTF-16 character; correct it, or save the file as UTF-8".to_owned()
         } else {
-            let byte = self.buffer[self.valid];
             format!(
                 "is not UTF-8 (byte 0x{byte:02x}); save the file as UTF-8, or convert it with a \
                  command such as `iconv -f WINDOWS-1252 -t UTF-8`"
@@ -199,9 +207,6 @@ fn newlines(text: &[u8]) -> usize {
 /// Explains why a file that starts with `head` is not readable text, if its type is recognized.
 fn unsupported(head: &[u8]) -> Option<&'static str> {
     match head {
-        [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] | [1..=0x7f, 0, 0, 0] | [0, 0, 0, 1..=0x7f] => {
-            Some("the text is encoded in UTF-32; save it as UTF-8")
-        }
         [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd] | [0xfd, b'7', b'z', b'X'] => {
             Some("the file is compressed; decompress it first")
         }
@@ -255,15 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn utf8_and_utf16_decode_with_and_without_a_bom() {
+    fn utf8_and_marked_utf16_decode() {
         // The long text has characters that span the ends of the buffer.
         for text in ["", "a", "a = \"é😀\"\r\n", &"a€😀\n".repeat(BUFFER_LEN / 4)] {
-            for saved in [text.to_owned(), format!("\u{feff}{text}")] {
-                let little = utf16(&saved, u16::to_le_bytes);
-                let big = utf16(&saved, u16::to_be_bytes);
-                for bytes in [saved.into_bytes(), little, big] {
-                    assert_eq!(decode(&bytes), (text.to_owned(), None));
-                }
+            let marked = format!("\u{feff}{text}");
+            let little = utf16(&marked, u16::to_le_bytes);
+            let big = utf16(&marked, u16::to_be_bytes);
+            for bytes in [text.into(), marked.into_bytes(), little, big] {
+                assert_eq!(decode(&bytes), (text.to_owned(), None));
             }
         }
     }
@@ -280,6 +284,10 @@ mod tests {
             (b"\xff\xfea\0\n\0\0\xd8b\0", "a\n", "line 2 has a damaged"),
             (b"\xff\xfea\0b", "a", "line 1 has a damaged"),
             (b"\xff\xfe\0\0a\0\0\0", "", "UTF-32"),
+            (b"k\0,\0v\0\n\0", "", "UTF-16 without a byte order mark"),
+            (b"\0k\0,\0v\0\n", "", "UTF-16 without a byte order mark"),
+            // The first character is U+4E2D, whose two bytes are ASCII.
+            (b"-N,\0v\0\n\0", "", "UTF-16 without a byte order mark"),
             (b"\x1f\x8b\x08\0", "", "compressed"),
             (b"PK\x03\x04", "", "ZIP"),
         ] {

@@ -201,7 +201,7 @@ impl ByteRate {
     /// Returns the rate as the API takes it, which has another number than 0 for no limit.
     pub const fn or_unlimited(self) -> u64 {
         match self.0 {
-            0 => ringwood_node::UNLIMITED_RATE,
+            0 => ringwood_api::well_known::UNLIMITED_RATE,
             rate => rate,
         }
     }

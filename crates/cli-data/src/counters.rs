@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::error::Code;
-use ringwood_api::json::{CountBody, SetBody, SetReply};
+use ringwood_api::json::{CountBody, SetBody};
 use ringwood_cli_core::client::{Client, missing_key};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -198,11 +198,7 @@ impl Set {
                 result => output::json(&mut io::stdout(), &result?)?,
             },
             Format::Table => {
-                // An older server ignores the preference, and must then return the set.
-                let response = call.undecoded().prefer_minimal().wait()?;
-                if response.status() != 204 {
-                    response.json::<SetReply>()?;
-                }
+                call.undecoded().prefer_minimal().wait()?;
                 output::note(format, "updated the set");
             }
         }

@@ -5,8 +5,6 @@
 //!
 //! The advice depends on the `code`, `parameter` and `reason` of an error, not on its wording.
 
-mod legacy;
-
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -68,8 +66,8 @@ struct CommandLine<'a> {
 impl CommandLine<'_> {
     fn restate(&self, problem: &ClientError, message: String) -> Option<Restated> {
         let (detail, namespace) = (problem.detail(), &self.target.namespace);
-        let parameter = problem.parameter().or_else(|| legacy::parameter(detail));
-        let reason = problem.reason().or_else(|| legacy::reason(detail));
+        let parameter = problem.parameter();
+        let reason = problem.reason();
         let is = |wanted: Reason| reason == Some(wanted.as_str());
         let create = |conflicts: &str| {
             format!("omit --namespace, or create a namespace with `--conflicts {conflicts}`")
@@ -88,10 +86,6 @@ impl CommandLine<'_> {
             Code::ParameterInvalid if parameter == Some("lease") => {
                 (needs_strong(&["lease"]), USE_STRONG.into())
             }
-            Code::ParameterInvalid | Code::JsonInvalid if legacy::lacks_past(detail) => (
-                Some("the server does not have this option, which needs release 0.18.0".into()),
-                "`ringwood version` shows the releases".into(),
-            ),
             // The server explains how counters and sets get a TTL.
             Code::OtherKind if self.command == "expire" && !detail.contains(" stores ") => (
                 None,

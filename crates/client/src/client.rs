@@ -230,7 +230,7 @@ impl Client {
         Ok(self.get::<List>("/v1/cluster/nodes").await?.nodes)
     }
 
-    /// Returns the release of one node, such as `0.15.0`.
+    /// Returns the release of one node, such as `0.20.0`.
     ///
     /// # Errors
     /// The errors of any read.
@@ -255,7 +255,7 @@ impl Client {
             batch_items: limits.batch_items,
             batch_len: limits.batch_len,
             value_len: limits.value_len,
-            object_len: (limits.object_len.unwrap_or(0)).max(limits.value_len as u64),
+            object_len: limits.object_len,
         }))
     }
 

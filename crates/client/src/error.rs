@@ -145,14 +145,12 @@ impl Error {
     }
 
     /// Returns the query parameter or the field that was rejected, if the server named one.
-    /// Servers before 0.17.0 never do.
     #[must_use]
     pub fn parameter(&self) -> Option<&str> {
         self.0.problem.parameter.as_deref()
     }
 
     /// Returns a stable name for the cause, such as `needs_strong`, if the code has several.
-    /// Servers before 0.17.0 send none.
     #[must_use]
     pub fn reason(&self) -> Option<&str> {
         self.0.problem.reason.as_deref()

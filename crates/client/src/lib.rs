@@ -50,8 +50,8 @@
 //!
 //! # Compatibility
 //!
-//! The client works with servers of release 0.6.0 and later, and ignores fields that it does not
-//! know. Discovery needs release 0.7.0. The API exposes types of `bytes` 1, `serde` 1, the
+//! The client works with servers of release 0.19.0 and later, and ignores fields that it does not
+//! know. The API exposes types of `bytes` 1, `serde` 1, the
 //! `Stream` trait of `futures` 0.3 and the `AsyncRead` trait of `tokio` 1.
 
 pub mod admin;

@@ -25,8 +25,7 @@ pub enum Consistency {
     Quorum,
     /// Every replica of every region.
     All,
-    /// A majority of the replicas in every region. With one region it equals `Quorum`. Servers
-    /// before 0.9.0 reject it.
+    /// A majority of the replicas in every region. With one region it equals `Quorum`.
     EachQuorum,
 }
 

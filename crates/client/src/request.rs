@@ -74,7 +74,7 @@ macro_rules! options {
         }
 
         /// Sets the expiry time, such as an [`Entry::expires_at`](crate::Entry::expires_at), instead of
-        /// a time to live. It needs release 0.17.
+        /// a time to live.
         pub fn expires_at(mut self, time: std::time::SystemTime) -> Self {
             let since_epoch = time.duration_since(std::time::UNIX_EPOCH);
             self.expiry = Some(("expires_at", since_epoch.unwrap_or_default().as_millis().to_string()));
@@ -83,7 +83,7 @@ macro_rules! options {
     };
     (@past) => {
         /// Reads the key as it was at `time`. The namespace must
-        /// [keep versions](crate::admin::PolicySpec::keep_versions), which needs release 0.18.
+        /// [keep versions](crate::admin::PolicySpec::keep_versions).
         pub fn at(mut self, time: impl Into<crate::model::PastTime>) -> Self {
             self.moment = Some(("at", time.into().0));
             self

@@ -61,3 +61,15 @@ pub use context::{Caller, Protocol, RequestContext};
 pub use error::{Result, ServiceError};
 pub use gate::Guarded;
 pub use service::Service;
+
+// The crates below the API have their own definitions of these values, which clients rely on.
+const _: () = {
+    use ringwood_api::well_known::{DEFAULT_NAMESPACE, LEASE_SECONDS_MAX, UNLIMITED_RATE};
+    assert!(matches!(
+        ringwood_node::DEFAULT_NAMESPACE.as_bytes(),
+        b"default"
+    ));
+    assert!(matches!(DEFAULT_NAMESPACE.as_bytes(), b"default"));
+    assert!(UNLIMITED_RATE == ringwood_node::UNLIMITED_RATE);
+    assert!(LEASE_SECONDS_MAX == ringwood_strong::model::limits::LEASE_SECONDS_MAX);
+};

@@ -5,7 +5,7 @@
 //! - `port` has what they share: it tells TLS from plain text by the first byte of a connection,
 //!   and counts the results. Either kind of connection becomes a [`Stream`].
 //! - `client_auth` verifies the certificates of clients (decision 199). `ringwood-trust` has the rules for
-//!   chains, and `ecdsa_p521` a curve that some clients use. `original_cas` limits the tokens without an issuer.
+//!   chains. `original_cas` limits the tokens without an issuer.
 //! - `certificate` and `private_key` parse and check PEM files, and [`Authority`] creates them.
 //!
 //! This module reads no files. The caller passes their text, and passes it again when it changes.
@@ -19,13 +19,11 @@
 //! - `tls-4`: a connection with a client certificate is served only while the certificate is valid and
 //!   its CA is trusted, apart from a second in which its requests finish.
 
-mod algorithms;
 mod authority;
 mod certificate;
 mod client_auth;
 mod clients;
 mod der;
-mod ecdsa_p521;
 mod error;
 mod metrics;
 mod original_cas;
@@ -40,11 +38,10 @@ pub use authority::{Authority, IssueError, Issued, Validity};
 pub use certificate::{CertificateInfo, PemFiles};
 pub use client_auth::{ClientCertificate, ClientIdentity, InvalidCertificate};
 pub use clients::{ClientConnection, ClientProtocol, ClientTls};
-pub use ecdsa_p521::algorithms_with_p521;
 pub use error::{HandshakeError, InvalidPem, PemFile};
-pub use error::{date, defect};
 pub use metrics::{render as render_metrics, render_ambiguous_tokens};
 pub use original_cas::OriginalCas;
 pub use peers::{NodeName, PeerTls};
 pub use port::{Accepted, Mode, Reloadable};
+pub use ringwood_trust::explain::date;
 pub use stream::Stream;

@@ -14,6 +14,7 @@ pub mod http;
 mod launch;
 pub mod ports;
 mod process;
+pub mod resp;
 pub mod serializability;
 mod server;
 pub mod threads;

@@ -13,12 +13,18 @@
 //! | `uri` | Name constraints on URIs |
 //! | `handshake` | Lets rustls use [`Roots`] for both ends of a connection |
 //! | `error` | [`Defect`], and the conversion of the errors of `webpki` |
+//! | `ecdsa_p521` | A curve that `ring` lacks. Needs the feature `full`. |
+//! | `explain` | Messages about refused certificates and keys. Needs the feature `full`. |
 //!
 //! # Invariants
 //! - `trust-1`: every issuer in an accepted path, including its root, may sign certificates for that
 //!   purpose and at that depth. Any other trusted certificate identifies only itself.
 
+#[cfg(feature = "full")]
+mod ecdsa_p521;
 mod error;
+#[cfg(feature = "full")]
+pub mod explain;
 mod handshake;
 mod hierarchy;
 mod masking;
@@ -26,6 +32,8 @@ mod profile;
 mod roots;
 mod uri;
 
+#[cfg(feature = "full")]
+pub use ecdsa_p521::algorithms_with_p521;
 pub use error::Defect;
 pub use masking::keys_match;
 pub use profile::Purpose;

@@ -29,13 +29,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 use ringwood_testkit::{Process, ports, wait};
 use serde_json::json;
 
 use self::differences::{Differences, describe, kind};
 use self::generate::Generator;
 use crate::server::Server;
-use crate::server::resp::{Connection, Value};
 use crate::system::ring_test::Nodes;
 use crate::{binary, http, process};
 

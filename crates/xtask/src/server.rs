@@ -1,5 +1,3 @@
 //! The server under test, and a client for its Redis port.
 
-pub(crate) mod resp;
-
 pub(crate) use ringwood_testkit::Server;

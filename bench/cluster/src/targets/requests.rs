@@ -4,9 +4,10 @@ use std::io::Write;
 use std::sync::LazyLock;
 
 use anyhow::{Result, bail};
+use ringwood_testkit::resp;
 
 use crate::workload::{Draw, Zipf};
-use crate::{grpc, load, protobuf, valkey};
+use crate::{grpc, load, protobuf};
 
 /// The number of keys in a batch.
 pub(super) const BATCH_KEYS: u64 = 1000;
@@ -313,14 +314,15 @@ impl Requests {
         let key = self.key_name()?;
         let text = |number: u64| number.to_string().into_bytes();
         match (operation, ttl) {
-            (Operation::Put, None) => valkey::encode(&[b"SET", key, value], out),
+            (Operation::Put, None) => resp::encode(&[&b"SET"[..], key, value], out),
             (Operation::Put, Some(ttl)) => {
-                valkey::encode(&[b"SET", key, value, b"EX", &text(ttl)], out)
+                resp::encode(&[&b"SET"[..], key, value, b"EX", &text(ttl)], out);
             }
-            (Operation::Get, _) => valkey::encode(&[b"GET", key], out),
-            (Operation::Zadd, _) => valkey::encode(&[b"ZADD", b"scores", &text(score), key], out),
+            (Operation::Get, _) => resp::encode(&[&b"GET"[..], key], out),
+            (Operation::Zadd, _) => resp::encode(&[&b"ZADD"[..], b"scores", &text(score), key], out),
             _ => bail!("{operation:?} is not measured on Valkey"),
         }
+        Ok(())
     }
 
     /// Appends the next gRPC request to `out`, on the HTTP/2 stream `call`.

@@ -154,7 +154,6 @@ class Namespace:
     exists = _blocking(AsyncNamespace.exists)
     expire = _blocking(AsyncNamespace.expire)
     modify = _blocking(AsyncNamespace.modify)
-    update = _blocking(AsyncNamespace.update)
     count = _blocking(AsyncNamespace.count)
     versions = _blocking(AsyncNamespace.versions)
     revert = _blocking(AsyncNamespace.revert)

@@ -189,7 +189,7 @@ class BaseClient:
         return list((await self._executors.send(call.write("DELETE", "write"))).json["purged"])
 
     async def _server_version(self) -> str:
-        """Returns the release of one node, such as `0.15.0`."""
+        """Returns the release of one node, such as `0.20.0`."""
         call = Call("/v1/cluster/nodes/self", self._executors.config.timeout, {})
         return str((await self._executors.send(call)).json["version"])
 

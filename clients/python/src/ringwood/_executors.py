@@ -24,8 +24,6 @@ Scope = TypeVar("Scope", bound=Hashable)
 class Executors(ABC):
     def __init__(self, config: Config) -> None:
         self.config = config
-        # The policies that `update` has looked up for its warning, by namespace.
-        self.keeps_siblings: dict[str, bool] = {}
 
     @abstractmethod
     def current(self) -> Executor:

@@ -48,7 +48,6 @@ from ._update import (
     Delete,
     IfRevision,
     IfUnchanged,
-    UnguardedUpdate,
     Unset,
     Update,
     required_revision,
@@ -184,7 +183,7 @@ class AsyncNamespace:
 
         `change` receives `None` for a missing key, and may return it to leave the key missing. It
         returns `DELETE` to delete the key. The key keeps its content type and its lease. Without
-        `ttl` it also keeps its expiry time, which needs a server of release 0.17.
+        `ttl` it also keeps its expiry time.
         """
 
         def checked(old: bytes | None) -> Data | None:
@@ -194,21 +193,6 @@ class AsyncNamespace:
             return None if new is DELETE else new
 
         return await Update(self._requests, key, checked, merge, ttl).run()
-
-    async def update(
-        self,
-        key: Data,
-        change: Callable[[bytes | None], Data | None],
-        *,
-        merge: Callable[[list[bytes]], Data] | None = None,
-        ttl: Ttl = None,
-    ) -> bytes | None:
-        """Like `modify`, which you should prefer, but without its guards.
-
-        Returning `None` deletes the key. The key gets a new TTL as in `put`, and last write wins
-        can lose an update. The last two cases raise a `RingwoodWarning`.
-        """
-        return await UnguardedUpdate(self._requests, key, change, merge, ttl).run()
 
     def scan(
         self,

@@ -1,11 +1,10 @@
 """Conditional writes and read-modify-write.
 
-`if_unchanged` and `modify` are safe, or refuse to write. `if_revision=None` and `update` can lose
-a write or a TTL. Programs depend on them, so they still write, and raise a warning.
+`if_unchanged` and `modify` are safe, or refuse to write. `if_revision=None` writes without a
+condition, and raises a warning.
 """
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from time import monotonic
@@ -134,26 +133,3 @@ class Update:
         if (left := self._deadline - monotonic()) <= 0:
             raise transient("TIMED_OUT", "the update ran out of time before its write")
         return replace(self.requests, timeout=left)
-
-
-class UnguardedUpdate(Update):
-    """One call of `update`, which has a warning in place of each guard."""
-
-    async def _check_policy(self) -> None:
-        name, known = self.requests.name, self.requests.executors.keeps_siblings
-        if name not in known:
-            with suppress(RingwoodError):
-                known[name] = await self._in_time().keeps_siblings()
-        if not known.get(name, True):
-            warn(
-                f"update() can lose concurrent updates in the namespace {name!r}. Use modify() in "
-                "a strong namespace, or in one that keeps siblings."
-            )
-
-    def _expiry(self, entries: list[Entry]) -> Json:
-        if any(entry.expires_at for entry in entries):
-            warn(
-                "update() replaces the key's TTL with the namespace's default, so the key may "
-                "never expire. Use modify(), which keeps the expiry time, or pass ttl."
-            )
-        return {}

@@ -81,8 +81,7 @@ pub struct ConfigRow {
 }
 
 /// The limits that a node applies to requests.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct LimitsReply {
     /// The maximum number of items in a page.
     pub page_items: usize,
@@ -92,23 +91,8 @@ pub struct LimitsReply {
     pub batch_len: usize,
     /// The maximum size of a value in JSON, in a batch or in a Redis command, in bytes.
     pub value_len: usize,
-    /// The maximum size of a streamed value, in bytes. It is never below `value_len`. A server
-    /// without large values omits it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub object_len: Option<u64>,
-}
-
-/// The limits that a client assumes for an older server that does not report them.
-impl Default for LimitsReply {
-    fn default() -> Self {
-        Self {
-            page_items: 10_000,
-            batch_items: 10_000,
-            batch_len: 8 << 20,
-            value_len: 16 << 20,
-            object_len: None,
-        }
-    }
+    /// The maximum size of a streamed value, in bytes. It is never below `value_len`.
+    pub object_len: u64,
 }
 
 /// The progress of a checkpoint.

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use fastrand::Rng;
 use ringwood_cli_core::client::{Client, ClientError, Probe, Range};
 use ringwood_client::ErrorKind;
 use tokio::task::JoinSet;
 
-use super::keys::{self, Distribution, Rng};
+use super::keys::{self, Distribution};
 use super::mix::{Mix, Operation};
 use super::progress::{self, Progress, Stop};
 use super::report::{Report, Samples};
@@ -74,7 +75,7 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
             plan: Arc::clone(&plan),
             issued: Arc::clone(&issued),
             client,
-            draw: Rng(seed),
+            draw: Rng::with_seed(seed),
             value: value(seed, plan.value_len),
         };
         tasks.spawn(worker.run(started));
@@ -96,10 +97,10 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
 
 /// Generates a value that compresses to about half its size, like much real data.
 fn value(seed: u64, len: usize) -> Bytes {
-    let mut draw = Rng(seed ^ 0xabcd);
+    let mut draw = Rng::with_seed(seed ^ 0xabcd);
     let byte = |at: usize| {
         if at.is_multiple_of(2) {
-            draw.next().to_le_bytes()[0]
+            draw.u8(..)
         } else {
             b'.'
         }
@@ -210,7 +211,7 @@ impl Worker {
 
     /// Receives a page without decoding it, because that would measure the client.
     async fn scan(&mut self, name: &str) -> Result<(), ClientError> {
-        let limit = 1 + self.draw.below(SCAN_LEN_MAX.min(self.plan.page_items));
+        let limit = self.draw.u64(1..=SCAN_LEN_MAX.min(self.plan.page_items));
         let range = Range {
             start: Some(name.into()),
             page: usize::try_from(limit).unwrap_or(usize::MAX),

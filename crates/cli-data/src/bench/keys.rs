@@ -1,6 +1,7 @@
 //! Key names and key distributions (zipfian, uniform, latest) of the benchmark.
 
 use clap::ValueEnum;
+use fastrand::Rng;
 
 /// YCSB's zipfian constant.
 const EXPONENT: f64 = 0.99;
@@ -16,29 +17,7 @@ pub(crate) enum Distribution {
     Latest,
 }
 
-/// The SplitMix64 random number generator.
-#[derive(Clone, Debug)]
-pub(crate) struct Rng(pub(crate) u64);
-
-impl Rng {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        scramble(self.0)
-    }
-
-    /// Returns a number below `bound`, which must not be 0.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        let wide = u128::from(self.next()) * u128::from(bound);
-        u64::try_from(wide >> 64).expect("the upper half of a product")
-    }
-
-    /// Returns a number in `[0, 1)`.
-    #[expect(clippy::cast_precision_loss, reason = "53 bits are what an f64 holds")]
-    fn unit(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-}
-
+/// The finalizer of `SplitMix64`. The names of the keys depend on it, so it must not change.
 fn scramble(x: u64) -> u64 {
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -65,7 +44,7 @@ impl Distribution {
     /// Draws a record number below `count`, which must not be 0.
     pub(crate) fn draw(self, draw: &mut Rng, count: u64) -> u64 {
         match self {
-            Self::Uniform => draw.below(count),
+            Self::Uniform => draw.u64(..count),
             // Scramble the rank, so that the hot records are not the first ones loaded.
             Self::Zipfian => scramble(zipf(draw, count)) % count,
             Self::Latest => count - 1 - zipf(draw, count),
@@ -87,7 +66,7 @@ fn zipf(draw: &mut Rng, count: u64) -> u64 {
     let area_all = area(most + 0.5);
     let sure = 2.0 - area_inverse(area(2.5) - height(2.0));
     loop {
-        let point = area_all + draw.unit() * (area_first - area_all);
+        let point = area_all + draw.f64() * (area_first - area_all);
         let x = area_inverse(point);
         let rank = x.round().clamp(1.0, most);
         if rank - x <= sure || point >= area(rank + 0.5) - height(rank) {
@@ -116,7 +95,7 @@ mod tests {
 
     #[test]
     fn distributions_have_the_expected_range_and_skew() {
-        let mut draw = Rng(7);
+        let mut draw = Rng::with_seed(7);
         for count in [1, 2, 3, 1000, 1 << 40] {
             for distribution in [
                 Distribution::Uniform,

@@ -1,9 +1,10 @@
 //! The operation mixes of the YCSB core workloads (Cooper et al., 2010).
 
 use clap::ValueEnum;
+use fastrand::Rng;
 use serde::Serialize;
 
-use super::keys::{Distribution, Rng};
+use super::keys::Distribution;
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
@@ -62,7 +63,7 @@ impl Mix {
             Self::F => (Read, 50, ReadModifyWrite),
             Self::Load => (Insert, 100, Insert),
         };
-        if draw.below(100) < percent {
+        if draw.u64(..100) < percent {
             common
         } else {
             rare
@@ -105,7 +106,7 @@ mod tests {
 
     #[test]
     fn workloads_have_the_specified_operation_ratios() {
-        let mut draw = Rng(3);
+        let mut draw = Rng::with_seed(3);
         for (mix, operation, percent) in [
             (Mix::A, Operation::Update, 50),
             (Mix::B, Operation::Update, 5),

@@ -1,7 +1,8 @@
 //! The `import etcd` command, which copies one revision of a running etcd and compares both sides.
 //!
 //! Keys keep their revisions and version counts, and leases keep their ids, because clients store them.
-//! The import only reads from the source.
+//! The import only reads from the source. The namespace is a loading standby until the comparison has
+//! succeeded, so no client uses a partial copy.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -15,25 +16,30 @@ mod leases;
 mod source;
 mod target;
 
+use std::sync::Arc;
+
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use ringwood_api::well_known::ETCD_NAMESPACE;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::retry::{Retry, RetryArgs};
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_proto::etcd::KeyValue;
-use ringwood_service::ETCD_NAMESPACE;
 
 use self::connection::{Connection, SourceArgs};
 use self::source::{Keys, Snapshot};
-use self::target::Target;
+use self::target::{Target, begin_term};
 use super::remote::UNVERIFIED;
 use super::summary::Summary;
+use super::term::heartbeat::Heartbeat;
+use super::term::{self, Term};
 
 /// Copy one revision of a running etcd, with its leases, and compare both sides.
 ///
 /// Stop the programs that write to etcd first. The keys go to the namespace `etcd`, unless --namespace
-/// names another. They keep their revisions, and all later revisions are higher.
+/// names another. They keep their revisions, and all later revisions are higher. The namespace serves no
+/// other client until the import has succeeded.
 #[derive(Args, Debug)]
 pub struct ImportEtcd {
     #[command(flatten)]
@@ -54,7 +60,7 @@ impl ImportEtcd {
     /// # Errors
     /// If either side refuses the import or stays unavailable, or the sides differ afterwards.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let retry = Retry::new(&self.retry);
+        let retry = Arc::new(Retry::new(&self.retry));
         // The renewals of leases must not restart the timeout of the other requests.
         let lease_retry = Retry::new(&self.retry);
         let mut source = Connection::new(&self.etcd, &retry)?;
@@ -65,27 +71,27 @@ impl ImportEtcd {
         let target = Target::new(client.in_namespace(name)?, &retry)?;
         let snapshot = Snapshot::take(&mut source).context("nothing was imported")?;
         target.create(&mut source, &snapshot, self.replace, format)?;
+        let mut term = begin_term(&target.client, &retry, source.urls())
+            .with_context(|| format!("namespace {name} is empty; repeat the import"))?;
+        let target = Target::new(term.client().clone(), &retry)?;
 
         let mut summary = Summary::start(format, "keys");
         let holder = Target::new(target.client.clone(), &lease_retry)?;
         let imported = leases::hold(&holder, &snapshot.leases, format, || {
-            copy(&mut source, &snapshot, &target, &mut summary)?;
-            compare(&mut source, &snapshot, &target, &mut summary)?;
+            copy(&mut source, &snapshot, &target, &term, &mut summary)?;
+            compare(&mut source, &snapshot, &target, &term, &mut summary)?;
             if self.allow_writes {
                 return Ok(Vec::new());
             }
             snapshot.check_unchanged(&mut source)
         });
         summary.hide_progress();
-        imported
-            .and_then(|ended| {
-                ended
-                    .into_iter()
-                    .try_for_each(|id| leases::revoke(&target, id))
-            })
-            .with_context(|| {
-                format!("do not use namespace {name}; repeat the import with --replace")
-            })?;
+        let finished = imported.and_then(|ended| finish(&target, &mut term, &ended));
+        finished.map_err(|error| {
+            let state =
+                format!("namespace {name} refuses clients until a repeated import succeeds");
+            term::explain_end(term.client(), &retry, error.context(state))
+        })?;
         let line = format!(
             "equal: namespace {name} has revision {} of the source; leases: {}",
             snapshot.revision,
@@ -105,12 +111,15 @@ fn copy(
     source: &mut Connection<'_>,
     snapshot: &Snapshot,
     target: &Target<'_>,
+    term: &Term,
     summary: &mut Summary,
 ) -> Result<()> {
     let mut keys = Keys::with_values(snapshot.revision);
+    let mut heartbeat = Heartbeat::default();
     let mut batch = target.batch();
     let mut count = 0;
     while let Some(one) = keys.next(source)? {
+        heartbeat.beat([term], None)?;
         count += 1;
         if snapshot.is_live(&one) {
             summary.add(one.value.len() as u64);
@@ -130,10 +139,13 @@ fn compare(
     source: &mut Connection<'_>,
     snapshot: &Snapshot,
     target: &Target<'_>,
+    term: &Term,
     summary: &mut Summary,
 ) -> Result<()> {
     let mut keys = Keys::with_values(snapshot.revision);
+    let mut heartbeat = Heartbeat::default();
     let mut check = |found: Option<KeyValue>| {
+        heartbeat.beat([term], None)?;
         let mut expected = keys.next(source)?;
         while expected.as_ref().is_some_and(|one| !snapshot.is_live(one)) {
             expected = keys.next(source)?;
@@ -150,4 +162,15 @@ fn compare(
     };
     target.scan(&mut |found| check(Some(found)))?;
     check(None)
+}
+
+/// Revokes the leases that have `ended` on the source, and makes the namespace an ordinary one.
+fn finish(target: &Target<'_>, term: &mut Term, ended: &[i64]) -> Result<()> {
+    for &id in ended {
+        leases::revoke(target, id)?;
+    }
+    // The new term lets the fence cover the attempts of this run whose responses were lost.
+    term.renew()?;
+    term.fence()?;
+    term.finish().map(drop)
 }

@@ -14,7 +14,7 @@ use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, Entr
 use ringwood_cli_core::client::{Client, split_siblings};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
-use ringwood_service::data::{record_from_json, record_to_json};
+use ringwood_redis::collection::stream::{record_from_json, record_to_json};
 use serde::Serialize;
 
 use super::collections::Parts;

@@ -1,13 +1,14 @@
 //! The parts that the connections to Redis and to etcd share: their TLS and their temporary error.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{fs, io};
 
 use anyhow::{Context, Result, bail, ensure};
 use ringwood_cli_core::outcome::unreadable;
-use ringwood_service::tls::{algorithms_with_p521, defect};
-use ringwood_trust::{Purpose, Roots, keys_match};
+use ringwood_cli_core::text_input;
+use ringwood_trust::explain::defect;
+use ringwood_trust::{Purpose, Roots, algorithms_with_p521, keys_match};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -47,8 +48,9 @@ enum Verifier {
 impl TlsFiles {
     /// Reads the files with the CAs, the client's certificate and its key.
     pub(super) fn read(paths: [&Option<PathBuf>; 3], is_insecure: bool) -> Result<Self> {
-        let read =
-            |path: &PathBuf| fs::read_to_string(path).map_err(|error| unreadable(path, error));
+        let read = |path: &PathBuf| {
+            text_input::read_to_string(path).map_err(|error| unreadable(path, error))
+        };
         let [ca, cert, key] = paths.map(|path| path.as_ref().map(read).transpose());
         Ok(Self {
             ca: ca?,
@@ -101,7 +103,7 @@ fn tls_config(files: &TlsFiles) -> Result<ClientConfig> {
     let Some((chain, key)) = &files.identity else {
         return Ok(builder.with_no_client_auth());
     };
-    let key = PrivateKeyDer::from_pem_slice(without_bom(key))
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
         .context("the client's key is not an unencrypted key in PEM format")?;
     let key = (keys.load_private_key(key))
         .context("the client's key must be ECDSA P-256 or P-384, Ed25519 or RSA")?;
@@ -196,11 +198,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(without_bom(pem))
+    CertificateDer::pem_slice_iter(pem.as_bytes())
         .flatten()
         .collect()
-}
-
-fn without_bom(pem: &str) -> &[u8] {
-    pem.trim_start_matches('\u{feff}').as_bytes()
 }

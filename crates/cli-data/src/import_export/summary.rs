@@ -170,6 +170,11 @@ impl Summary {
         }
     }
 
+    /// Returns whether anything is lost that the user has not accepted.
+    pub(crate) fn has_unaccepted_loss(&self) -> bool {
+        self.lost.keys().any(|&kind| !self.accepted.allows(kind))
+    }
+
     /// Records that the item `name` has failed. No option accepts that.
     pub(crate) fn skip(&mut self, name: String, why: String) {
         self.skipped += 1;
@@ -209,8 +214,7 @@ impl Summary {
         } else {
             self.print();
         }
-        let is_accepted = self.lost.keys().all(|&kind| self.accepted.allows(kind));
-        Ok(if self.skipped == 0 && is_accepted {
+        Ok(if self.skipped == 0 && !self.has_unaccepted_loss() {
             Outcome::Done
         } else {
             Outcome::Partial

@@ -18,7 +18,6 @@ use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::ui::{confirm, human};
 use ringwood_client::CausalContext;
 use ringwood_client::blocking::Wait;
-use ringwood_node::NodeError;
 use serde_json::{Value, json};
 
 use super::display::{namespace_label, quoted, warn_of_pattern};
@@ -204,14 +203,12 @@ fn check_unprotected(client: &Client) -> Result<(), ClientError> {
     if namespace.policy.protected != Some(true) {
         return Ok(());
     }
-    let refusal = NodeError::ProtectedNamespace {
-        name: namespace.name,
-        action: "emptied",
-    };
-    Err(ClientError::new(
-        Code::NamespaceProtected,
-        &refusal.to_string(),
-    ))
+    let name = namespace.name;
+    let refusal = format!(
+        "namespace {name:?} is protected, so it cannot be emptied; an administrator can lift the \
+         protection with `ringwood namespace set {name} --protected false`"
+    );
+    Err(ClientError::new(Code::NamespaceProtected, &refusal))
 }
 
 /// The results of a delete by prefix.

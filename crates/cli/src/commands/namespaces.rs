@@ -10,16 +10,17 @@ use std::io;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ringwood_api::error::Code;
 use ringwood_api::json::NamespaceReply;
 use ringwood_cli_core::client::{Client, Reply};
-use ringwood_cli_core::outcome::Outcome;
+use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_cli_core::units::Span;
+use ringwood_cli_data::import_export::switch;
 use ringwood_client::blocking::Wait as _;
 use serde_json::json;
 
+use crate::config::target::{SourceCluster, Target};
 use flags::PolicyFlags;
 pub(crate) use flags::flag_id;
 
@@ -43,6 +44,12 @@ pub(crate) enum Namespace {
     /// confirmation on a terminal. A script needs --yes if over nine tenths of the data would be evicted,
     /// or if past versions would be deleted.
     Set(Change),
+    /// Make a standby a primary, and end its mirror or its import.
+    ///
+    /// The command stops the writes of the source, copies the rest, and makes the source a standby, so no
+    /// write is lost. If the source cannot be stopped, the standby stays one unless you pass --force. After an
+    /// interruption, the same command finishes the switch. Leases and their keys do not move.
+    Promote(Promote),
     /// Split each shard of a namespace with --shards auto once, and wait.
     ///
     /// The shards keep serving. If the command is interrupted, running splits finish and no others
@@ -89,9 +96,20 @@ pub(crate) struct Change {
     /// terminal and requires --yes otherwise.
     #[arg(long, value_name = "auto", value_parser = ["auto"], hide_possible_values = true)]
     shards: Option<String>,
+    #[command(flatten)]
+    mode: switch::ModeChange,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
+}
+
+/// Arguments of `namespace promote`.
+#[derive(Args, Debug)]
+pub(crate) struct Promote {
+    #[command(flatten)]
+    standbys: switch::Promote,
+    #[command(flatten)]
+    source: SourceCluster,
 }
 
 /// Arguments of `namespace create`.
@@ -107,7 +125,8 @@ pub(crate) struct New {
 
 impl Namespace {
     /// Runs the subcommand.
-    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+    pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        let client = &target.client()?;
         match self {
             Self::List { dropped: false } => list(client, format)?,
             Self::List { dropped: true } => trash::list(client, format)?,
@@ -119,7 +138,16 @@ impl Namespace {
                 let call = client.admin().create_namespace(&body);
                 report(&call.with_json().wait()?, "created", format)?;
             }
-            Self::Set(Change { named, shards, yes }) => {
+            Self::Set(change) if change.mode.mode.is_some() => {
+                return change.change_mode(client, format);
+            }
+            Self::Promote(Promote { standbys, source }) => {
+                let connect = |urls: &[String]| source.clone().client(target, urls);
+                return standbys.run(client, &connect, format);
+            }
+            Self::Set(Change {
+                named, shards, yes, ..
+            }) => {
                 let is_confirmed = yes
                     || ((shards.is_none() || splits::confirm_conversion(&named.name)?)
                         && weakening::confirm(client, &named.name, &named.policy.0)?);
@@ -144,13 +172,33 @@ impl Namespace {
     }
 }
 
-/// Prints all namespaces. The list does not depend on the estimates, which an older server lacks.
+impl Change {
+    fn change_mode(self, client: &Client, format: Format) -> Result<Outcome> {
+        if !self.named.policy.0.is_empty() {
+            let error =
+                UsageError::new("--mode keeps the policy, and combines only with --shards auto");
+            return Err(error
+                .with_help("change the other settings in a second command")
+                .into());
+        }
+        let (name, auto_split) = (&self.named.name, self.shards.is_some());
+        if !(self.mode).run(&client.in_namespace(name)?, auto_split, self.yes, format)? {
+            output::info(format, "nothing was changed");
+            return Ok(Outcome::Error);
+        }
+        if format == Format::Json {
+            let namespace = client.admin().namespace(name).with_json().wait()?;
+            output::json(&mut io::stdout(), &namespace)?;
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// Prints all namespaces. The list does not depend on the estimates of their sizes.
 fn list(client: &Client, format: Format) -> Result<()> {
     let mut namespaces = client.namespaces(usize::MAX)?;
     let sizes = client.sizes().unwrap_or_else(|error| {
-        if !error.is(Code::RouteNotFound) {
-            output::warn(format, &format!("cannot estimate the sizes: {error}"));
-        }
+        output::warn(format, &format!("cannot estimate the sizes: {error}"));
         Vec::new()
     });
     // Scripts parse the piped columns, so only a terminal gets the header and the mode.
@@ -236,6 +284,7 @@ fn row(namespace: &NamespaceReply) -> [String; 3] {
             1 => "strong, 1 shard".to_owned(),
             _ => format!("strong, {shards} shards"),
         }),
+        human::role(namespace),
         splits::describe(policy),
         (home.as_ref()).map(|home| format!("home {}", output::printable(home.as_bytes()))),
         policy

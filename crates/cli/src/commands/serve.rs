@@ -392,7 +392,10 @@ async fn open(
         },
         None => None,
     };
-    config.on_idle = memory::release;
+    config.on_idle = || {
+        ringwood_lsm::release_memory();
+        memory::release();
+    };
     config.joins = joining.as_ref().and_then(Joining::cluster_params);
     let data_dir = config.engine.path.clone();
     let headroom = memory::headroom(config.engine.memory_budget);
@@ -401,9 +404,12 @@ async fn open(
         node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
     node.engine().set_memory_headroom(headroom);
     let opened = node.clone();
-    spawn_blocking(move || opened.skip_generations_of_checkpoint())
-        .await?
-        .with_context(|| format!("cannot start from {}", data_dir.display()))?;
+    spawn_blocking(move || {
+        opened.record_boot()?;
+        opened.skip_generations_of_checkpoint()
+    })
+    .await?
+    .with_context(|| format!("cannot start from {}", data_dir.display()))?;
     wait_for_clock(&node).await;
     if let Some(joining) = &mut joining {
         joining.record_start(&node).await?;
@@ -428,7 +434,7 @@ fn warn_if_mode_is_ignored(node: &Node, configured: Mode) {
     if configured == Mode::Strong && default.is_ok_and(|one| !one.policy().is_strong()) {
         tracing::warn!(
             "the namespace `default` stays eventual, because --default-mode applies only to a new store \
-             or cluster; create a strong namespace with `ringwood namespace create NAME --mode strong`"
+             or cluster; `ringwood namespace set default --mode strong` changes its mode"
         );
     }
 }

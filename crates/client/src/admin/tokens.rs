@@ -57,14 +57,13 @@ impl TokenSpec {
     }
 
     /// Gives the rights to the client certificates with this name, which is usually their common name.
-    /// The token then has no secret. Needs servers of release 0.18.0 or later.
+    /// The token then has no secret.
     pub fn certificate(self, name: &str) -> Self {
         self.with("certificate", name)
     }
 
     /// Limits [`certificate`](Self::certificate) to one CA, by the fingerprint that `ringwood cert show`
     /// prints. The default is the CA that the server trusts, which must then be the only one.
-    /// Needs servers of release 0.19.0 or later.
     pub fn issuer(self, fingerprint: &str) -> Self {
         self.with("issuer", fingerprint)
     }

@@ -55,7 +55,7 @@ impl UndropOptions {
     }
 
     /// With [`replace`](Self::replace), passes the tokens of the replaced namespace to the one that
-    /// returns, instead of revoking them. It needs release 0.19.
+    /// returns, instead of revoking them.
     pub fn keep_tokens(mut self) -> Self {
         self.0.keep_tokens = true;
         self

@@ -14,7 +14,7 @@ impl Client {
     /// Lists the regions with their replication lag.
     ///
     /// # Errors
-    /// `FORBIDDEN`, or `ROUTE_NOT_FOUND` from a server before release 0.9.0.
+    /// `FORBIDDEN`.
     pub async fn regions(&self) -> Result<Vec<RegionInfo>> {
         (self.request(Method::Get, "/v1/cluster/regions").await?).json()
     }

@@ -1,4 +1,4 @@
-//! The operations that measure and compact stored data. They need release 0.15.
+//! The operations that measure and compact stored data.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The methods of [`Client`] that manage tokens. They need servers of release 0.8.0 or later.
+//! The methods of [`Client`] that manage tokens.
 
 use ringwood_api::error::{Code, Outcome};
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! The operations on the trash, which keeps dropped namespaces for a period. They need release 0.18.
+//! The operations on the trash, which keeps dropped namespaces for a period.
 
 use ringwood_api::json::{DropReply, PurgeReply};
 use serde::Deserialize;

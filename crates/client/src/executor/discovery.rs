@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use hyper::Uri;
-use ringwood_api::error::Code;
 use ringwood_api::json::RingReply;
 use tokio::time::{Instant, sleep};
 
@@ -92,16 +91,15 @@ impl Discovery {
 }
 
 impl Executor {
-    /// Fetches the ring, and tries each address once. A server without the route is no error.
+    /// Fetches the ring, and tries each address once.
     pub(crate) fn fetch_ring(self: &Arc<Self>, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         let call = Call {
             retries: false,
-            accepted: &[Code::RouteNotFound],
             ..Call::read(RING_PATH.to_owned())
         };
         Box::pin(async move {
             let response = self.send(call, timeout).await?;
-            if response.is_problem() || !self.config.routing.discovers() {
+            if !self.config.routing.discovers() {
                 return Ok(());
             }
             let reply: RingReply = response.json()?;

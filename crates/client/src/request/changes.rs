@@ -22,7 +22,7 @@ use crate::scope::Scope;
 const FOLLOW_WAIT: Duration = Duration::from_secs(5);
 
 /// A request for the changes of a namespace. Await it for one [`ChangePage`], or call
-/// [`ReadChanges::stream`] or [`ReadChanges::follow`]. It needs release 0.19.
+/// [`ReadChanges::stream`] or [`ReadChanges::follow`].
 ///
 /// An eventual namespace must have the policy `keep_changes`. After `CHANGES_EXPIRED` or `CHANGES_RESET`,
 /// start again with [`ReadChanges::from_all`], and discard the keys that the first pass lacks.

@@ -82,8 +82,7 @@ impl Counter {
 /// After an unknown outcome, the client repeats an increment only in a strong namespace, or with
 /// [`Increment::once`]. In an eventual namespace, an explicit idempotency key is the increment's id.
 ///
-/// A time to live applies only if the increment creates the counter. In an eventual namespace it needs
-/// release 0.19, as does [`Increment::expires_at`] in both modes.
+/// A time to live applies only if the increment creates the counter.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Increment {
     scope: Scope,
@@ -118,7 +117,7 @@ impl Increment {
         if self.body.actor.is_some() {
             call.effect = Effect::Idempotent;
         }
-        // Unlike the header, the field also works in the eventual namespaces of servers before 0.10.0.
+        // A server of release 0.19.0 could mistake the header for an automatic key, but not the field.
         if self.body.id.is_none() && self.options.idempotency_key.is_some() {
             self.body.id = self.options.idempotency_key.take();
             call.headers.remove("idempotency-key");

@@ -83,7 +83,7 @@ impl Get {
     /// Accepts a result that misses the writes of the last `max_stale`, including this client's.
     ///
     /// In a strong namespace, any replica serves the read. In an eventual one, any node may serve it
-    /// from its hot key cache, which needs release 0.13. With [`Get::cached`], the two ages add up.
+    /// from its hot key cache. With [`Get::cached`], the two ages add up.
     pub fn max_stale(mut self, max_stale: Duration) -> Self {
         self.reads.max_stale = Some(max_stale);
         self

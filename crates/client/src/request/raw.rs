@@ -104,7 +104,7 @@ impl RawRequest {
         if self.call.effect == Effect::Write {
             self.call.effect = Effect::KeyedIfStrong;
         }
-        // Without this header, a server could mistake the key for an automatic one of an older client.
+        // Without this header, a server of release 0.19.0 could mistake the key for an automatic one.
         if !self.call.headers.contains_key("user-agent") {
             self.call.header("user-agent", "ringwood-client");
         }
@@ -119,7 +119,7 @@ impl RawRequest {
         self
     }
 
-    /// Asks for a response with the status 204 and no body. An older server may still send JSON.
+    /// Asks for a response with the status 204 and no body.
     pub fn prefer_minimal(mut self) -> Self {
         self.call.expected = Expected::Minimal;
         self.header("prefer", "return=minimal")

@@ -83,7 +83,7 @@ impl Set {
         self.change().remove(elements)
     }
 
-    /// Deletes the set. It needs release 0.19.
+    /// Deletes the set.
     pub fn delete(&self) -> DeleteSet {
         DeleteSet {
             scope: self.scope.clone(),

@@ -151,12 +151,12 @@ impl Op {
         Self::new(key, Action::Get)
     }
 
-    /// Reads the keys with a prefix. It needs release 0.18.
+    /// Reads the keys with a prefix.
     pub fn get_prefix(prefix: impl AsRef<[u8]>) -> Self {
         Self::new(prefix, Action::GetPrefix)
     }
 
-    /// Reads the keys from `start` (inclusive) to `end` (exclusive). It needs release 0.18.
+    /// Reads the keys from `start` (inclusive) to `end` (exclusive).
     pub fn get_range(start: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Self {
         Self::new(
             start,

@@ -22,7 +22,7 @@ type Change = Box<dyn FnMut(Option<&[u8]>) -> Option<Bytes> + Send>;
 /// |---|---|
 /// | Strong | The update starts again, until its timeout. No update is lost. |
 /// | Siblings | Both values stay, and the next update [merges](Update::merge) them. |
-/// | Last write wins | [`modify`](crate::Namespace::modify) refuses to run. With the deprecated `update`, one write is lost. |
+/// | Last write wins | [`modify`](crate::Namespace::modify) refuses to run. |
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Update {
     scope: Scope,
@@ -30,8 +30,6 @@ pub struct Update {
     change: Change,
     merge: Option<Merge>,
     ttl: Option<Duration>,
-    /// Whether the update refuses last write wins, and keeps the key's expiry time.
-    is_guarded: bool,
 }
 
 awaitable!(Update => Option<Bytes>);
@@ -53,14 +51,7 @@ impl Update {
             change,
             merge: None,
             ttl: None,
-            is_guarded: true,
         }
-    }
-
-    /// Selects the behaviour of the deprecated `Namespace::update`.
-    pub(crate) fn unguarded(mut self) -> Self {
-        self.is_guarded = false;
-        self
     }
 
     options!(consistency);
@@ -93,7 +84,7 @@ impl Update {
                 }
                 base => base?,
             };
-            if self.is_guarded && !base.is_strong {
+            if !base.is_strong {
                 self.scope.timeout = contention.time_left();
                 require_siblings(&self.scope).await?;
             }
@@ -140,7 +131,7 @@ impl Update {
         if value.is_none() && base.entry.is_none() {
             return Ok(());
         }
-        let keeps_expiry = self.is_guarded && base.entry.is_some();
+        let keeps_expiry = base.entry.is_some();
         let old = base.entry.unwrap_or_default();
         let revision = base.is_strong.then(|| old.revision.unwrap_or(0));
         let Some(value) = value else {

@@ -187,7 +187,7 @@ impl Watcher {
     }
 
     /// Requests an item with [`Changes::is_progress`]. It comes as soon as the stream has delivered every
-    /// write that was acknowledged before this call. It needs release 0.18.
+    /// write that was acknowledged before this call.
     pub fn request_progress(&mut self) {
         if let Some(first) = &mut self.first {
             first.is_progress = false;

@@ -156,15 +156,3 @@ async fn new_epoch_causes_one_refresh_for_all_requests() {
     .await;
     assert_eq!(balancer.seen(|request| request.path == RING).len(), 2);
 }
-
-#[tokio::test]
-async fn server_without_a_ring_serves_all_requests() {
-    let old = Mock::start(|request| match &*request.path {
-        RING => Reply::problem(Code::RouteNotFound, Outcome::NotApplied),
-        _ => Reply::value("old"),
-    });
-    let old = old.await;
-    let kv = connect(&old).await.default_namespace();
-    assert_eq!(kv.get("k").await.unwrap().unwrap().value, "old");
-    assert_eq!(old.seen(|request| request.path != "/livez").len(), 2);
-}

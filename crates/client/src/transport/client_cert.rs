@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::tls::{BYTE_ORDER_MARK, provider};
+use super::tls::{pem_text, provider};
 use crate::config::ClientCert;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -61,14 +61,14 @@ fn load(cert: &Path, key: &Path) -> Result<CertifiedKey> {
 }
 
 fn parse(cert: &[u8], key: &[u8]) -> Result<CertifiedKey> {
-    let [cert, key] = [cert, key].map(|pem| pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem));
-    let chain: Option<Vec<_>> = CertificateDer::pem_slice_iter(cert)
+    let [cert, key] = [cert, key].map(pem_text);
+    let chain: Option<Vec<_>> = CertificateDer::pem_slice_iter(cert.as_bytes())
         .map(std::result::Result::ok)
         .collect();
     let chain = chain.filter(|chain| !chain.is_empty());
     let chain =
         chain.ok_or_else(|| invalid("the client certificate is damaged or not in PEM format"))?;
-    let key = PrivateKeyDer::from_pem_slice(key)
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
         .map_err(|_| invalid("the client's key must be in PEM format, without a password"))?;
     let pair = provider().key_provider.load_private_key(key);
     let pair = pair.map(|key| CertifiedKey::new(chain, key));

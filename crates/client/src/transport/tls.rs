@@ -1,10 +1,12 @@
 //! TLS for `https://` addresses: the trusted CAs, the handshake, and the stream below HTTP.
 
+use std::borrow::Cow;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use ringwood_api::text;
 use ringwood_trust::{Defect, Roots};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -21,13 +23,12 @@ use crate::error::{Error, ErrorKind, Result};
 /// The size of the read buffer below TLS, in bytes. It holds a record of the maximum size, which
 /// rustls alone would read with five system calls.
 const READ_BUFFER_LEN: usize = 17 << 10;
-pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Trusts exactly the CAs in `pem`.
 pub(crate) fn trust_only(pem: &[u8]) -> Result<Trust> {
     let invalid = |why: &str| Error::of_kind(ErrorKind::InvalidConfig, why);
     let mut roots = Roots::new(provider().signature_verification_algorithms);
-    for der in CertificateDer::pem_slice_iter(pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem)) {
+    for der in CertificateDer::pem_slice_iter(pem_text(pem).as_bytes()) {
         let added = der.ok().and_then(|der| roots.add(der).ok());
         added.ok_or_else(|| invalid("a CA certificate is damaged or incomplete"))?;
     }
@@ -37,6 +38,11 @@ pub(crate) fn trust_only(pem: &[u8]) -> Result<Trust> {
         )),
         false => Ok(Trust::Only(config(roots))),
     }
+}
+
+/// Decodes a PEM file. Its blocks are ASCII, so the comments around them may have any encoding.
+pub(super) fn pem_text(file: &[u8]) -> Cow<'_, str> {
+    text::decode(file).unwrap_or_else(|| String::from_utf8_lossy(file))
 }
 
 /// Performs the handshake with the server `name`.

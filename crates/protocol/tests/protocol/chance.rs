@@ -1,4 +1,4 @@
-//! A seeded random number generator for the simulations.
+//! A seeded random number generator for the simulations. Recorded seeds depend on its exact sequence.
 
 use std::time::Duration;
 
@@ -14,6 +14,16 @@ pub struct Chance(u64);
 impl Chance {
     pub fn new(seed: u64) -> Self {
         Self(mix(seed ^ 0x9e37_79b9_7f4a_7c15))
+    }
+
+    /// Like [`Self::new`], but does not mix the seed.
+    pub fn from_state(state: u64) -> Self {
+        Self(state)
+    }
+
+    /// Returns an index below `limit`.
+    pub fn below(&mut self, limit: usize) -> usize {
+        usize::try_from(self.next() % limit as u64).unwrap()
     }
 
     pub fn next(&mut self) -> u64 {
@@ -32,7 +42,7 @@ impl Chance {
     }
 
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
-        &of[usize::try_from(self.next() % of.len() as u64).unwrap()]
+        &of[self.below(of.len())]
     }
 
     /// Returns a duration below `limit`, in whole microseconds.

@@ -12,6 +12,7 @@
 //!   index key under that consumer.
 
 mod id;
+mod json;
 mod record;
 mod table;
 
@@ -20,6 +21,7 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use bytes::Bytes;
 
 pub use self::id::StreamId;
+pub use self::json::{InvalidRecord, record_from_json, record_to_json};
 use self::record::{CONSUMER, ENTRY, GROUP, INDEX, PENDING, STATE, id_key, name_key, prefix};
 pub use self::record::{Consumer, Entry, Group, Pending, Record, State};
 use self::table::Table;

@@ -42,7 +42,6 @@ const LIBRARY_LIMITS: Limits = Limits {
 /// If a line is malformed, or no file is listed.
 pub fn parse_manifest(text: &[u8]) -> Result<Vec<Bytes>, Error> {
     let (mut base, mut increments) = (None, Vec::new());
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     for (number, line) in (1..).zip(text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)) {
         if line.is_empty() || line.starts_with(b"#") {
             continue;

@@ -4,15 +4,12 @@ use crate::started;
 
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
 
-/// Returns `text` in UTF-8 with a byte order mark, and in UTF-16 with and without one.
+/// Returns `text` with a byte order mark, in UTF-8 and in both forms of UTF-16.
 fn saved_forms(text: &str) -> Vec<Vec<u8>> {
     let marked = format!("\u{feff}{text}");
-    let mut forms = vec![marked.clone().into_bytes()];
-    for text in [text, &marked] {
-        forms.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-        forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-    }
-    forms
+    let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    vec![marked.into_bytes(), little, big]
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests of the Redis listener, and a small client for them.
+//! Tests of the Redis listener, and an asynchronous connection for them.
 
 mod bad_input;
 mod blocking;
@@ -17,13 +17,12 @@ mod sizes;
 mod splits;
 mod streams;
 
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::time::Duration;
 
 use ringwood_server::ServerConfig;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use ringwood_testkit::resp::{self, Decoder, Value};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -78,9 +77,9 @@ pub(crate) fn encode(command: &str) -> String {
 }
 
 pub(crate) fn encode_words(words: &[&str]) -> String {
-    let bulk = |arg: &&str| format!("${}\r\n{arg}\r\n", arg.len());
-    let args: Vec<_> = words.iter().map(bulk).collect();
-    format!("*{}\r\n{}", args.len(), args.concat())
+    let mut command = Vec::new();
+    resp::encode(words, &mut command);
+    String::from_utf8(command).unwrap()
 }
 
 /// A connection. It shows a reply as text: an array as `[a b]`, a map as `{a b}`, a null as `nil`,
@@ -128,33 +127,27 @@ impl Redis {
         timeout(PATIENCE, self.read()).await.expect("a reply")
     }
 
-    fn read(&mut self) -> Pin<Box<dyn Future<Output = String> + Send + '_>> {
-        Box::pin(async {
-            let mut line = String::new();
-            if self.0.read_line(&mut line).await.unwrap_or(0) == 0 {
+    async fn read(&mut self) -> String {
+        let mut decoder = Decoder::default();
+        loop {
+            let mut line = Vec::new();
+            if self.0.read_until(b'\n', &mut line).await.unwrap_or(0) == 0 {
                 return "closed".to_owned();
             }
-            let (marker, text) = line.trim_end().split_at(1);
-            match (marker, text.parse::<usize>()) {
-                ("-", _) => format!("-{text}"),
-                ("$" | "=", Ok(len)) => {
-                    let mut bytes = vec![0; len + 2];
-                    self.0.read_exact(&mut bytes).await.unwrap();
-                    String::from_utf8_lossy(&bytes[..len]).into_owned()
-                }
-                ("*" | "~" | ">", Ok(len)) => format!("[{}]", self.read_many(len).await),
-                ("%", Ok(len)) => format!("{{{}}}", self.read_many(2 * len).await),
-                ("$" | "*" | "_", _) => "nil".to_owned(),
-                _ => text.to_owned(),
+            if let Some(reply) = decoder.push(&line).unwrap() {
+                return show(&reply);
             }
-        })
-    }
-
-    async fn read_many(&mut self, count: usize) -> String {
-        let mut items = Vec::new();
-        for _ in 0..count {
-            items.push(self.read().await);
         }
-        items.join(" ")
+    }
+}
+
+fn show(reply: &Value) -> String {
+    let items = Vec::from_iter(reply.items().iter().map(show)).join(" ");
+    match reply {
+        Value::List(b'%', _) => format!("{{{items}}}"),
+        Value::List(..) => format!("[{items}]"),
+        Value::Line(b'-', text) => format!("-{}", text.trim_end()),
+        Value::Line(b'$' | b'*' | b'_', _) => "nil".to_owned(),
+        Value::Line(..) | Value::Bulk(_) => reply.text(),
     }
 }

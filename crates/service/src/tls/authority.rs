@@ -16,14 +16,24 @@ use rcgen::{
 };
 use ringwood_env::{Random, SystemRandom};
 use ringwood_trust::Purpose;
+use ringwood_trust::explain::{TIME_MAX, defect};
+use rustls::SignatureScheme;
+use rustls::pki_types::{AlgorithmIdentifier, alg_id};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::extensions::ParsedExtension;
 use zeroize::Zeroizing;
 
-use super::algorithms::SIGNATURES;
 use super::certificate::{Identity, PemFiles, provider};
 use super::der;
-use super::error::{InvalidPem, PemFile, TIME_MAX, defect};
+use super::error::{InvalidPem, PemFile};
+
+/// The signature that a CA makes with each type of key.
+const SIGNATURES: [(SignatureScheme, AlgorithmIdentifier); 4] = [
+    (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),
+    (SignatureScheme::ED25519, alg_id::ED25519),
+    (SignatureScheme::RSA_PKCS1_SHA256, alg_id::RSA_PKCS1_SHA256),
+];
 
 /// How long before its creation a certificate becomes valid, for machines whose clock is behind.
 const BACKDATING: Duration = Duration::from_secs(24 * 3600);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ringwood_control::topology::IssuerHash;
 use ringwood_trust::Roots;
+use ringwood_trust::explain::{date, defect};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -16,7 +17,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use zeroize::Zeroizing;
 
-use super::error::{InvalidPem, PemFile, date, defect};
+use super::error::{InvalidPem, PemFile};
 use super::{der, private_key};
 
 /// The text of the files of a TLS configuration.

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_control::topology::IssuerHash;
+use ringwood_trust::algorithms_with_p521;
+use ringwood_trust::explain::{date, defect};
 use ringwood_trust::{Purpose, Roots};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -21,8 +23,7 @@ use tokio::time::timeout;
 use x509_parser::public_key::PublicKey;
 
 use super::certificate::{Bundle, CertificateInfo, hash_key};
-use super::ecdsa_p521::algorithms_with_p521;
-use super::error::{InvalidPem, PemFile, date, defect};
+use super::error::{InvalidPem, PemFile};
 use super::original_cas::OriginalCas;
 
 /// The longest wait before an expiry is checked again. The wall clock can jump, but timers do not.

@@ -1,16 +1,9 @@
 //! The reasons why PEM files are rejected and why a TLS handshake fails.
 
 use std::io::{self, ErrorKind};
-use std::time::{Duration, UNIX_EPOCH};
 
-use ringwood_trust::Defect;
-use rustls::pki_types::alg_id;
+use ringwood_trust::explain::{date, defect};
 use rustls::{AlertDescription, CertificateError};
-
-use super::algorithms::{SUPPORTED_KEYS, name_of_unsupported};
-
-/// The last time that X.509 can express, the end of the year 9999, in Unix seconds.
-pub(super) const TIME_MAX: u64 = 253_402_300_799;
 
 /// One of the files of a TLS configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,45 +99,4 @@ fn explain(error: &rustls::Error) -> String {
         AlertReceived(alert) => format!("the other side rejected the TLS handshake ({alert:?})"),
         other => format!("TLS error: {other}"),
     }
-}
-
-/// Describes why a certificate does not verify. The texts of rustls contain Rust syntax.
-#[must_use]
-pub fn defect(error: &rustls::Error) -> String {
-    let rustls::Error::InvalidCertificate(why) = error else {
-        return error.to_string();
-    };
-    match why {
-        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
-            public_key_algorithm_id: id,
-            ..
-        } if id[..] != alg_id::ECDSA_P256[..] && id[..] != alg_id::ECDSA_P384[..] => format!(
-            "the key of its CA is {}, which is not supported; use {SUPPORTED_KEYS}",
-            name_of_unsupported(id)
-        ),
-        CertificateError::UnsupportedSignatureAlgorithmContext {
-            signature_algorithm_id: id,
-            ..
-        }
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
-            signature_algorithm_id: id,
-            ..
-        } => format!(
-            "its chain is signed by {}, which is not supported; sign with SHA-256 or SHA-384, and \
-             with a CA whose key is {SUPPORTED_KEYS}",
-            name_of_unsupported(id)
-        ),
-        CertificateError::ExpiredContext { not_after, .. } => {
-            format!(
-                "its chain expired at {}; renew it",
-                date(not_after.as_secs())
-            )
-        }
-        other => Defect::of(other).map_or_else(|| other.to_string(), |defect| defect.to_string()),
-    }
-}
-
-/// Formats a time of a certificate.
-pub fn date(unix_seconds: u64) -> humantime::Rfc3339Timestamp {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(unix_seconds.min(TIME_MAX)))
 }

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
 use ringwood_trust::Roots;
+use ringwood_trust::explain::defect;
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{DnsName, ServerName, UnixTime};
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::certificate::{Bundle, CertificateInfo, Identity, PemFiles, provider};
-use super::error::{HandshakeError, InvalidPem, PemFile, defect};
+use super::error::{HandshakeError, InvalidPem, PemFile};
 use super::port::{Accepted, Mode, Port, Reloadable};
 use super::stream::{Stream, buffered};
 

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use ringwood_trust::explain::{SUPPORTED_KEYS, name_of_unsupported};
 use rustls::crypto::KeyProvider;
 use rustls::pki_types::{PrivateKeyDer, alg_id};
 use rustls::sign::SigningKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 use zeroize::Zeroizing;
 
-use super::algorithms::{SUPPORTED_KEYS, name_of_unsupported};
 use super::der;
 use super::error::{InvalidPem, PemFile};
 

@@ -1,6 +1,6 @@
 //! Decides whether Ringwood's reply agrees with the reference server's.
 
-use crate::server::resp::Value;
+use ringwood_testkit::resp::Value;
 
 /// The time by which the two servers may run a command apart, in seconds.
 const SKEW_SECONDS: i64 = 300;

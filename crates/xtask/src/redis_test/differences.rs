@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use anyhow::{Result, ensure};
-
-use crate::server::resp::Value;
+use ringwood_testkit::resp::Value;
 
 #[derive(Default)]
 pub(super) struct Differences {

@@ -2,12 +2,12 @@
 //! server. Their keys have two letters, which keeps the other templates away from them.
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::compare::needs_valkey;
 use super::differences::{Differences, describe, kind};
 use super::generate::Generator;
 use super::round_trip::contents;
-use crate::server::resp::{Connection, Value};
 
 const TEMPLATES: &str = include_str!("everyday.txt");
 const BATCH_LEN: usize = 20;

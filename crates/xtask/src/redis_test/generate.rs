@@ -9,7 +9,7 @@
 //! with `!`. This keeps `$x` a sorted set with equal scores, and the sums in `$f` and `$g` exact.
 //! A template that starts with `?` would block, so it is used only in transactions.
 
-use crate::draw::Draw;
+use fastrand::Rng;
 
 const TEMPLATES: &str = include_str!("commands.txt");
 
@@ -17,7 +17,7 @@ const FAMILIES: [&str; 5] = ["s", "h", "l", "t", "z"];
 const KEYS_PER_FAMILY: usize = 6;
 
 pub(super) struct Generator {
-    draw: Draw,
+    draw: Rng,
     templates: Vec<&'static str>,
     /// A transaction in a sharded namespace cannot always contain `KEYS` or `DBSIZE`.
     is_sharded: bool,
@@ -32,7 +32,7 @@ impl Generator {
     pub(super) fn new(seed: u64, is_sharded: bool) -> Self {
         let templates = TEMPLATES.lines().filter(|line| !line.starts_with('#'));
         Self {
-            draw: Draw(seed),
+            draw: Rng::with_seed(seed),
             templates: templates.collect(),
             is_sharded,
         }
@@ -40,7 +40,7 @@ impl Generator {
 
     /// Returns a number below `bound`.
     pub(super) fn below(&mut self, bound: usize) -> usize {
-        self.draw.index(bound)
+        self.draw.usize(..bound)
     }
 
     /// Returns at least `count` commands, some of which form transactions.

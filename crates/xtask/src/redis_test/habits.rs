@@ -2,11 +2,11 @@
 //! statistics of `INFO`, and `MONITOR`.
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::connect;
 use super::differences::describe;
 use super::generate::Generator;
-use crate::server::resp::{Connection, Value};
 
 /// These commands keep their collections small, so the replies must be equal in their order too.
 const ORDERED: [&str; 12] = [

@@ -15,6 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 use ringwood_testkit::{Process, ports, threads, wait};
 use serde_json::Value as Json;
 
@@ -24,7 +25,6 @@ use super::round_trip::{
 };
 use super::{connect, start_reference};
 use crate::server::Server;
-use crate::server::resp::{Connection, Value};
 
 const TIME_LIMIT: Duration = Duration::from_secs(3600);
 const REPAIR_LIMIT: Duration = Duration::from_secs(120);

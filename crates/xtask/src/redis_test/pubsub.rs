@@ -6,9 +6,9 @@
 use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::differences::{Differences, describe};
-use crate::server::resp::{Connection, Value};
 
 const EXCHANGES: &str = include_str!("pubsub.txt");
 const END: &str = "end-of-exchange";

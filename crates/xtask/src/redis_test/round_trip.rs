@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 use ringwood_testkit::{Process, ports, wait};
 
 use super::compare::{plain_scores, unordered};
@@ -13,7 +14,6 @@ use super::generate::Generator;
 use super::{connect, start_reference};
 use crate::binary;
 use crate::server::Server;
-use crate::server::resp::{Connection, Value};
 
 /// The number of consecutive keys in one database.
 pub(super) const BATCH_LEN: usize = 1000;

@@ -4,9 +4,9 @@
 //! and `reports.txt` has the help texts and `LATENCY`.
 
 use anyhow::Result;
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::differences::{Differences, describe};
-use crate::server::resp::{Connection, Value};
 
 const SCRIPTS: &str = include_str!("../../../redis/src/interpreter/scripts/cases.txt");
 const COMMANDS: &str = include_str!("scripts.txt");

@@ -10,11 +10,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 use ringwood_testkit::{Process, ports, wait};
 
 use super::differences::describe;
 use super::{Arguments, Comparison, connect};
-use crate::server::resp::{Connection, Value};
 
 /// The fields of a primary with which clients choose it.
 const FIELDS: [&str; 7] = [

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::differences::{Differences, describe};
 use super::pubsub::exchange;
-use crate::server::resp::{Connection, Value};
 
 const EXCHANGES: &str = include_str!("tracking.txt");
 const MARKER: &str = "marker";

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::{Connection, Value};
 
 use super::generate::Generator;
-use crate::server::resp::{Connection, Value};
 
 /// For each random command: its template, and the template that lists all possible choices.
 const CHOICES: [(&str, &str); 7] = [

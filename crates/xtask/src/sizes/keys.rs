@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::usage;
 use serde_json::{Value, json};
 
 use super::device;
 use super::driver::{self, Driver};
-use crate::draw::Draw;
 use crate::server::Server;
 use crate::{binary, http, process};
 
@@ -115,7 +115,7 @@ struct Client {
     stride: u64,
     /// Distinguishes these overwrites from those of earlier runs.
     run: u64,
-    draw: Draw,
+    draw: Rng,
 }
 
 impl Client {
@@ -126,7 +126,7 @@ impl Client {
             gets,
             stride: (keys / OVERWRITES_MAX).max(5),
             run,
-            draw: Draw(run),
+            draw: Rng::with_seed(run),
         })
     }
 
@@ -147,7 +147,7 @@ impl Client {
 
     /// Brings the indexes into the block cache, and with them about 2 % of the data.
     fn warm_up(&mut self, server: &Server) -> Result<()> {
-        let keys = (0..self.keys / WARMED_ONE_IN).map(|_| self.draw.below(self.keys));
+        let keys = (0..self.keys / WARMED_ONE_IN).map(|_| self.draw.u64(..self.keys));
         send_batches(
             server,
             keys.map(|key| format!(r#"{{"op":"get","key":"{key:016}"}}"#)),
@@ -158,7 +158,7 @@ impl Client {
     fn measure(&mut self, server: &Server, first: u64) -> Result<Value> {
         let reads = || device::counters(server.data_dir()).map(|device| device.reads);
         let (reads_before, bytes_before) = (reads()?, read_bytes(server)?);
-        let keys = Vec::from_iter((0..self.gets).map(|_| first + self.draw.below(self.keys)));
+        let keys = Vec::from_iter((0..self.gets).map(|_| first + self.draw.u64(..self.keys)));
         let url = server.url();
         let pace = Pace::Count(self.gets.into());
         let tally = generator::run([http::agent()], pace, |agent, number| {

@@ -6,11 +6,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use ringwood_testkit::ports;
+use ringwood_testkit::resp::Connection;
 use serde_json::Value;
 
 use super::Surface;
 use crate::server::Server;
-use crate::server::resp::Connection;
 use crate::{http, process};
 
 pub(super) fn surface(binary: &Path, error_reference: &str) -> Result<Surface> {

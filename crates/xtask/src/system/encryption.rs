@@ -12,10 +12,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
-use crate::draw::Draw;
 use crate::http;
 use crate::server::Server;
 
@@ -44,7 +44,7 @@ pub(crate) struct Encryption {
     keys: String,
     /// Whether the server has been given the key file.
     is_on: bool,
-    draw: Draw,
+    draw: Rng,
     master_rotations: u32,
     data_rotations: u32,
 }
@@ -52,8 +52,8 @@ pub(crate) struct Encryption {
 impl Encryption {
     /// Writes a key file into `directory`. Without `mode`, the seed chooses one.
     pub(crate) fn new(mode: Option<Mode>, seed: u64, directory: &Path) -> Result<Self> {
-        let mut draw = Draw(!seed);
-        let drawn = [Mode::Off, Mode::On, Mode::Convert][draw.index(3)];
+        let mut draw = Rng::with_seed(!seed);
+        let drawn = [Mode::Off, Mode::On, Mode::Convert][draw.usize(..3)];
         let mode = mode.unwrap_or(drawn);
         let encryption = Self {
             mode,
@@ -90,7 +90,7 @@ impl Encryption {
             server.launch.add_settings(self.setting());
             return server.crash();
         }
-        if self.draw.below(2) == 0 {
+        if self.draw.u64(..2) == 0 {
             self.data_rotations += 1;
             return self.kill_during("rotate-data-key", server);
         }
@@ -142,8 +142,8 @@ impl Encryption {
     fn kill_during(&mut self, rotation: &str, server: &mut Server) -> Result<()> {
         let url = format!("{}{NODE}/encryption/{rotation}", server.url());
         // Short delays are the most likely, so that kills also hit the write of the key ring.
-        let within = KILL_WITHIN >> self.draw.below(6);
-        let delay = Duration::from_micros(self.draw.below(within));
+        let within = KILL_WITHIN >> self.draw.u64(..6);
+        let delay = Duration::from_micros(self.draw.u64(..within));
         let request = |_: &_| Ok(http::agent().post(&url).send_empty());
         let (response, ()) = threads::beside(request, || {
             thread::sleep(delay);
@@ -169,8 +169,8 @@ impl Encryption {
     }
 }
 
-fn new_key(draw: &mut Draw) -> String {
-    let words = [(); 4].map(|()| format!("{:016x}", draw.below(u64::MAX)));
+fn new_key(draw: &mut Rng) -> String {
+    let words = [(); 4].map(|()| format!("{:016x}", draw.u64(..)));
     words.concat()
 }
 

@@ -19,6 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::threads;
 use serde_json::{Value, json};
@@ -31,7 +32,6 @@ pub(crate) use files::Files;
 
 use super::encryption::{Encryption, Mode};
 use crate::binary;
-use crate::draw::Draw;
 use crate::server::Server;
 
 /// How often progress is polled.
@@ -75,7 +75,7 @@ struct Run<'a> {
     files: Files,
     server: Server,
     encryption: Encryption,
-    draw: Draw,
+    draw: Rng,
 }
 
 /// Runs the test, and prints its figures as JSON.
@@ -110,7 +110,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         files,
         server,
         encryption,
-        draw: Draw(seed),
+        draw: Rng::with_seed(seed),
     };
     let figures = run.all(seed)?;
     println!("{figures:#}");
@@ -169,7 +169,7 @@ impl Run<'_> {
             watch.see(acknowledged)?;
             if server_kills.last().is_some_and(|&at| acknowledged >= at) {
                 server_kills.pop();
-                thread::sleep(Duration::from_micros(self.draw.below(20_000)));
+                thread::sleep(Duration::from_micros(self.draw.u64(..20_000)));
                 self.encryption.crash(&mut self.server)?;
             }
             if client_kills.last().is_some_and(|&at| acknowledged >= at) {
@@ -213,7 +213,7 @@ impl Run<'_> {
                 watch.see(done)?;
                 if kills.last().is_some_and(|&at| done >= at) {
                     kills.pop();
-                    thread::sleep(Duration::from_micros(draw.below(20_000)));
+                    thread::sleep(Duration::from_micros(draw.u64(..20_000)));
                     encryption.crash(server)?;
                 }
                 if done == keys.len() as u64 {
@@ -250,7 +250,7 @@ impl Run<'_> {
     fn moments_of(&mut self, count: usize, all: usize) -> Vec<u64> {
         // Avoid the last tenth, where a kill might arrive after the work has finished.
         let part = (all as u64 * 9 / 10) / (count as u64).max(1);
-        let moment = |at: u64| at * part + self.draw.below(part.max(1));
+        let moment = |at: u64| at * part + self.draw.u64(..part.max(1));
         let mut moments: Vec<_> = (0..count as u64).map(moment).collect();
         moments.reverse();
         moments

@@ -31,6 +31,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
@@ -42,7 +43,6 @@ use requests::Counts;
 use shared::Shared;
 
 use crate::binary;
-use crate::draw::Draw;
 
 /// Options of `cargo xtask ring-test`.
 #[derive(clap::Args, Debug)]
@@ -86,7 +86,7 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
         .map(|number| Client::new(number, nodes.urls(), &shared, seed))
         .collect();
     let broken = under_load(&mut clients, |has_failed| {
-        let mut faults = Faults::new(&mut nodes, Draw(seed));
+        let mut faults = Faults::new(&mut nodes, Rng::with_seed(seed));
         let until = Instant::now() + Duration::from_secs(arguments.seconds);
         while Instant::now() < until && !has_failed() {
             faults.next()?;

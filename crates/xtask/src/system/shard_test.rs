@@ -13,11 +13,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::generator::{self, Pace};
 use ringwood_testkit::{Cluster, ensure_settled, usage, wait};
 use serde_json::{Value, json};
 
-use crate::draw::Draw;
+use crate::noise;
 use crate::server::Server;
 use crate::{binary, http, process};
 
@@ -221,7 +222,7 @@ fn key_url(url: &str, key: u64) -> String {
 
 /// Returns the value of a key. It does not compress.
 fn value(key: u64) -> Vec<u8> {
-    Draw(key).bytes(VALUE_LEN)
+    noise::bytes(&mut Rng::with_seed(key), VALUE_LEN)
 }
 
 /// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].

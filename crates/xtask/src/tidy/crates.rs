@@ -12,6 +12,7 @@ use super::finding::Finding;
 const MAY_USE: &[(&str, &[&str])] = &[
     ("ringwood-types", &[]),
     ("ringwood-env", &[]),
+    ("ringwood-api", &[]),
     ("ringwood-lsm", &["ringwood-env"]),
     ("ringwood-wire", &["ringwood-types"]),
     ("ringwood-control", &["ringwood-wire", "ringwood-types"]),
@@ -44,7 +45,12 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "ringwood-redis",
-        &["ringwood-strong", "ringwood-wire", "ringwood-env"],
+        &[
+            "ringwood-api",
+            "ringwood-strong",
+            "ringwood-wire",
+            "ringwood-env",
+        ],
     ),
     (
         "ringwood-backup",
@@ -59,9 +65,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
-    ("ringwood-api", &[]),
     ("ringwood-proto", &[]),
     ("ringwood-trust", &[]),
+    ("ringwood-switch", &[]),
     (
         "ringwood-client",
         &["ringwood-api", "ringwood-trust", "ringwood-types"],
@@ -116,26 +122,16 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
-    (
-        "ringwood-cli-core",
-        &[
-            "ringwood-api",
-            "ringwood-client",
-            "ringwood-lsm",
-            "ringwood-node",
-        ],
-    ),
+    ("ringwood-cli-core", &["ringwood-api", "ringwood-client"]),
     (
         "ringwood-cli-data",
         &[
+            "ringwood-switch",
             "ringwood-api",
             "ringwood-cli-core",
             "ringwood-client",
-            "ringwood-node",
             "ringwood-proto",
             "ringwood-redis",
-            "ringwood-service",
-            "ringwood-strong",
             "ringwood-trust",
         ],
     ),
@@ -160,6 +156,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "ringwood-sim",
         &[
+            "ringwood-switch",
             "ringwood-testkit",
             "ringwood-backup",
             "ringwood-node",

@@ -15,7 +15,7 @@ use super::{Arguments, Load, Server};
 use crate::http::connect;
 use crate::load::PATIENCE;
 use crate::targets::rounds::Contender;
-use crate::valkey::{Valkey, encode};
+use crate::valkey::Valkey;
 
 /// Counts a client's requests in a window of one minute.
 const RATE_LIMITER: &str = "local count = redis.call('incr', KEYS[1]) \
@@ -104,7 +104,7 @@ fn unite(server: SocketAddr, duration: Duration) -> Result<(Sample, u64)> {
 fn fan_out(arguments: &Arguments, server: SocketAddr) -> Result<(Sample, u64)> {
     const SUBSCRIBED: &[u8] = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n";
     let mut message = Vec::new();
-    encode(&[b"message", b"news", b"hello"], &mut message)?;
+    ringwood_testkit::resp::encode(&["message", "news", "hello"], &mut message);
     let (expected, mut readers) = (MESSAGES * message.len() as u64, Vec::new());
     for _ in 0..SUBSCRIBERS {
         let (mut stream, mut reply) = (connect(server, PATIENCE)?, [0; SUBSCRIBED.len()]);

@@ -143,6 +143,11 @@ impl<'a> Connection<'a> {
         })
     }
 
+    /// Returns the URLs of the members, which have no credentials.
+    pub(super) fn urls(&self) -> Vec<String> {
+        self.members.iter().map(Member::to_string).collect()
+    }
+
     /// Returns whether the connection to any member uses TLS.
     pub(super) fn has_tls(&self) -> bool {
         self.members.iter().any(|member| member.tls.is_some())

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ringwood_api::error::Code;
+use ringwood_api::well_known::LEASE_SECONDS_MAX;
 use ringwood_cli_core::ui::output::{self, Format};
 use ringwood_client::LeaseId;
 use ringwood_client::blocking::Wait;
 use ringwood_client::request::Lease;
-use ringwood_strong::model::limits::LEASE_SECONDS_MAX;
 
 use super::target::Target;
 

@@ -1,11 +1,15 @@
 //! [`Target`]: the namespace that receives the keys.
 
 use std::mem;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use base64_simd::{STANDARD, URL_SAFE_NO_PAD};
 use ringwood_api::error::Code;
-use ringwood_api::json::{EntryReply, EtcdImportBody, EtcdItem, EtcdLoadBody, HomeBody, LeaseBody};
+use ringwood_api::json::{
+    EntryReply, EtcdImportBody, EtcdItem, EtcdLoadBody, Feeder, Following, HomeBody, LeaseBody,
+    NamespaceRole,
+};
 use ringwood_cli_core::client::{Client, ClientError, Range};
 use ringwood_cli_core::retry::Retry;
 use ringwood_cli_core::ui::output::{self, Format, printable};
@@ -16,6 +20,7 @@ use serde_json::{Value, json};
 use super::connection::Connection;
 use super::source::{Snapshot, granted_ttl};
 use crate::import_export::import::now_ms;
+use crate::import_export::term::{self, Term};
 use crate::import_export::values;
 
 /// The size of a batch before base64, in which each item counts with an allowance for its JSON.
@@ -167,10 +172,20 @@ impl<'a> Target<'a> {
             page: 1,
             ..Range::default()
         };
-        let page = self.retry.run(|| self.client.page(&first, None))?;
+        let seen = term::read_role(&self.client, self.retry)?;
+        // No client has used the partial copy of a failed import.
+        let is_partial = matches!(&seen.role, NamespaceRole::Standby(following)
+            if following.feeder == Feeder::EtcdImport && following.is_loading);
+        ensure!(
+            may_replace || is_partial || seen.role == NamespaceRole::Primary,
+            "another command feeds namespace {name}, or is switching it; --replace drops it"
+        );
+        // A loading standby serves only the reads that name its term.
+        let reader = self.client.with_term(&seen.current)?;
+        let page = self.retry.run(|| reader.page(&first, None))?;
         if !page.items.is_empty() || page.cursor.is_some() {
             ensure!(
-                may_replace,
+                may_replace || is_partial,
                 "namespace {name} already has keys; --replace drops it"
             );
             ensure!(
@@ -178,7 +193,11 @@ impl<'a> Target<'a> {
                 "the source is empty, but namespace {name} has keys; if the URL is right, drop the \
                  namespace yourself"
             );
-            ensure!(!self.is(source)?, "the source is namespace {name} itself");
+            let own = Self::new(reader, self.retry)?;
+            ensure!(
+                is_partial || !own.is(source)?,
+                "the source is namespace {name} itself"
+            );
         }
         let tokens = self.retry.run(|| admin.tokens().wait())?.tokens.into_iter();
         let tokens = tokens.filter(|one| one.namespace.as_deref() == Some(name));
@@ -188,7 +207,12 @@ impl<'a> Target<'a> {
             "the import must create namespace {name} again, which revokes its tokens ({tokens}); pass \
              --replace, and create them again afterwards"
         );
-        // ORDER: a server that cannot import, as during an upgrade, must refuse before the drop.
+        // ORDER: a server that cannot import, as during an upgrade, must refuse before the drop. A new term
+        // in the same role shows that it can keep a standby.
+        if seen.role == NamespaceRole::Primary {
+            term::change_role(&self.client, self.retry, &seen.current, &seen.role)
+                .context("nothing was imported")?;
+        }
         match self.begin(snapshot) {
             Err(error) if error.is(Code::NamespaceExists) || error.is(Code::OtherKind) => {}
             begun => begun.context("nothing was imported")?,
@@ -249,6 +273,21 @@ impl Batch<'_> {
             )
         })
     }
+}
+
+/// Makes the new namespace of `client` a loading standby of the etcd at `urls`. A key that a client has
+/// written since its creation stays, and fails the comparison.
+pub(super) fn begin_term(client: &Client, retry: &Arc<Retry>, urls: Vec<String>) -> Result<Term> {
+    let following = Following {
+        feeder: Feeder::EtcdImport,
+        urls,
+        is_loading: true,
+        ..Following::default()
+    };
+    let seen = term::read_role(client, retry)?;
+    let term = Term::take(client, retry, &seen, following)?;
+    term.fence()?;
+    Ok(term)
 }
 
 fn encode(one: &KeyValue) -> EtcdItem {

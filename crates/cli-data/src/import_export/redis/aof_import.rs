@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, unreadable};
+use ringwood_cli_core::text_input;
 use ringwood_cli_core::ui::output::Format;
 use ringwood_redis::migration::{Error, Replay, parse_manifest};
 
@@ -90,7 +91,8 @@ fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
         );
         return Ok(vec![path.to_owned()]);
     }
-    let names = parse_manifest(&fs::read(path).map_err(|error| unreadable(path, error))?)?;
+    let manifest = text_input::read_to_string(path).map_err(|error| unreadable(path, error))?;
+    let names = parse_manifest(manifest.as_bytes())?;
     Ok(names
         .iter()
         .map(|name| path.with_file_name(OsStr::from_bytes(name)))

@@ -12,3 +12,4 @@ pub(super) use aof_import::ImportAof;
 pub(super) use rdb_export::ExportRdb;
 pub(super) use rdb_import::ImportRdb;
 pub(super) use redis_import::ImportRedis;
+pub use redis_import::end_redis_import;

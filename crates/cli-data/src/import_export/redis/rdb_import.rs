@@ -3,6 +3,7 @@
 //! Only the end of an RDB file has a checksum. A file is therefore read twice: once to check it, and
 //! once to store its keys. The keys travel like those of NDJSON, in windows of puts and parts.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Seek};
@@ -15,6 +16,7 @@ use base64_simd::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use ringwood_api::error::Code;
+use ringwood_api::json::TermId;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, UsageError};
@@ -23,11 +25,11 @@ use ringwood_cli_core::text_input::gzip;
 use ringwood_cli_core::ui::output::{self, Format, printable};
 use ringwood_client::blocking::Wait;
 use ringwood_redis::collection::Shape;
+use ringwood_redis::collection::stream::record_to_json;
 use ringwood_redis::rdb::{self, Event, Item, Key};
 use ringwood_redis::remote::STRING_PIECE_LEN;
 use ringwood_redis::resp::format_double;
 use ringwood_redis::session::Database;
-use ringwood_service::data::record_to_json;
 use serde_json::json;
 
 use super::redis_connection::{Connection, Endpoint};
@@ -76,6 +78,10 @@ pub(super) struct Importer<'a> {
     format: Format,
     /// The sources of the libraries of functions that are not loaded yet.
     libraries: Vec<Bytes>,
+    /// The client of the command line, which names no term.
+    base: &'a Client,
+    /// The terms of the databases that are standbys of this import.
+    terms: BTreeMap<u64, TermId>,
     /// The client for the namespace of `database`.
     client: Client,
     /// The namespace that the user has chosen.
@@ -169,6 +175,8 @@ impl<'a> Importer<'a> {
             retry: Arc::new(Retry::new(&args.retry)),
             format,
             libraries: Vec::new(),
+            base: client,
+            terms: BTreeMap::new(),
             client: client.clone(),
             chosen,
             database: None,
@@ -279,31 +287,49 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Directs the following keys to the namespace of `database`, which is created if necessary.
-    pub(super) fn select(&mut self, database: u64) -> Result<()> {
-        if self.database.replace(database) == Some(database) {
-            return Ok(());
-        }
-        self.send()?;
+    /// Names `term` in all further writes of `database`. The writes that a failure has left unsent are
+    /// dropped, because they belong to an earlier term.
+    pub(super) fn use_term(&mut self, database: u64, term: &TermId) {
+        self.terms.insert(database, term.clone());
+        self.database = None;
+        self.part = None;
+        self.window = Window::new(self.args.concurrency);
+        self.window_size = 0;
+    }
+
+    /// Creates the namespace of `database` unless it exists, and returns a client for it.
+    pub(super) fn create(&self, database: u64) -> Result<Client> {
         let numbered = Database::parse(database.to_string().as_bytes())?;
         let name = self.chosen.unwrap_or(numbered.namespace());
-        self.client = self.client.in_namespace(name)?;
+        let client = self.base.in_namespace(name)?;
         let policy = json!({ "mode": "strong", "created_by": "redis", "routing": "braces" });
         let body = json!({ "name": name, "policy": policy });
-        self.value_len_max = self.retry.run(|| self.client.limits())?.value_len;
-        let is_strong = self.retry.run(|| match self.client.is_strong() {
-            Err(error) if error.is(Code::NamespaceNotFound) => self
-                .client
-                .admin()
-                .create_namespace(&body)
-                .wait()
-                .map(|_| true),
+        let is_strong = self.retry.run(|| match client.is_strong() {
+            Err(error) if error.is(Code::NamespaceNotFound) => {
+                client.admin().create_namespace(&body).wait().map(|_| true)
+            }
             found => found,
         })?;
         ensure!(
             is_strong,
             "namespace {name} is eventual, but Redis data needs a strong one"
         );
+        Ok(client)
+    }
+
+    /// Directs the following keys to the namespace of `database`, which is created if necessary.
+    pub(super) fn select(&mut self, database: u64) -> Result<()> {
+        if self.database == Some(database) {
+            return Ok(());
+        }
+        self.send()?;
+        let client = self.create(database)?;
+        self.value_len_max = self.retry.run(|| client.limits())?.value_len;
+        self.client = match self.terms.get(&database) {
+            Some(term) => client.with_term(term)?,
+            None => client,
+        };
+        self.database = Some(database);
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
+use ringwood_api::json::TermId;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_client::blocking::Wait;
@@ -128,6 +129,12 @@ impl Endpoint {
         self.tls.is_some()
     }
 
+    /// Returns the URL without credentials.
+    pub(super) fn url(&self) -> String {
+        let scheme = if self.has_tls() { "rediss" } else { "redis" };
+        format!("{scheme}://{}", self.address())
+    }
+
     pub(super) fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -151,9 +158,8 @@ impl Endpoint {
             input: BufReader::with_capacity(64 << 10, stream),
             offset: 0,
         };
-        let scheme = if self.has_tls() { "rediss" } else { "redis" };
         let mut connection = Connection {
-            url: format!("{scheme}://{address}"),
+            url: self.url(),
             reader,
             socket,
             address,
@@ -191,6 +197,12 @@ impl Connection {
             )),
             response => Ok(response),
         }
+    }
+
+    /// Selects a database of Ringwood, and names its `term` in all further commands.
+    pub(super) fn select(&mut self, database: &str, term: &TermId) -> Result<()> {
+        self.call(&["select", database])?;
+        self.call(&["ringwood.term", &term.to_string()]).map(drop)
     }
 
     /// Runs one command that the server may lack or forbid, in which case it returns `None`.

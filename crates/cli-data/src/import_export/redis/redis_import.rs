@@ -8,6 +8,9 @@
 //! | `status` | The state of the source |
 //! | `guard` | Keeps the source from relying on the import as a replica |
 //! | `link` | Receives the replication stream |
+//! | `lag` | The time by which the copy is behind |
+//! | `standbys` | The terms in which the import writes, while other clients cannot |
+//! | `takeover` | Makes a database a standby, and empties it |
 //! | `target` | The databases in Ringwood, and the position that each has reached |
 //! | `replica` | Loads the snapshot and applies the commands |
 //! | `bulk` | Collects the small keys of the snapshot into transactions |
@@ -21,21 +24,26 @@
 //! - `follow-2`: a database that has keys but no position is changed only with `--replace`.
 //! - `follow-3`: the import never acknowledges an offset that the source has.
 //! - `follow-4`: only a source that has every write of the copy may change it, except with `--start-over`.
+//! - `follow-5`: the import changes a database only while that is its standby, and a run takes each database
+//!   at most once. It therefore never erases or overwrites a write that a client has made meanwhile.
 
 mod bulk;
 mod compare;
 mod guard;
+mod lag;
 mod link;
 mod replica;
 mod settings;
+mod standbys;
 mod status;
+mod takeover;
 mod target;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{env, io, mem, thread};
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::interrupt::Interrupts;
@@ -47,7 +55,8 @@ use serde::Serialize;
 
 use self::compare::Comparison;
 use self::replica::Replica;
-use self::target::POSITION_KEY;
+use self::standbys::Standbys;
+pub use self::standbys::end_redis_import;
 use super::rdb_import::{DatabaseArgs, Importer};
 use super::redis_connection::Endpoint;
 use crate::import_export::remote::{Broken, TlsFiles, UNVERIFIED};
@@ -57,8 +66,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Copy a running Redis or Valkey, as its replica, and compare both sides.
 ///
-/// Databases map to namespaces as in `import rdb`. The node needs a Redis listener. After an
-/// interruption, the same command resumes, also with the URL of a replica of the source.
+/// Databases map to namespaces as in `import rdb`. The node needs a Redis listener. Until the import
+/// ends, each database is a standby, which refuses the writes of other clients. After an interruption,
+/// the same command resumes, also with the URL of a replica of the source.
 #[derive(Args)]
 pub struct ImportRedis {
     /// The source, such as `redis://USER:PASSWORD@HOST:6379`, or `rediss://HOST` for TLS. The password may
@@ -124,6 +134,7 @@ struct Job<'a> {
     client: &'a Client,
     source: Endpoint,
     importer: Importer<'a>,
+    standbys: Standbys<'a>,
     progress: Progress,
     format: Format,
     /// Ends the attempts to connect.
@@ -151,6 +162,7 @@ impl ImportRedis {
         let mut job = Job {
             args: &self,
             client,
+            standbys: Standbys::new(client, Retry::new(&self.options.retry), source.url()),
             source,
             importer,
             progress: Progress::default(),
@@ -161,7 +173,7 @@ impl ImportRedis {
             knows_of_source_file: self.allow_source_file,
             interrupts: None,
         };
-        let retries = job.run()?;
+        let retries = job.run().map_err(|error| job.explain(error))?;
         let mut summary = job.importer.summary;
         summary.verified = job.progress.compared;
         summary.merge_skipped();
@@ -198,7 +210,23 @@ impl Job<'_> {
             self.check_interrupts()?;
             retries += 1;
         }
+        let remedy = "the copy is complete, but not all databases accept writes yet";
+        self.standbys.release().context(remedy)?;
         Ok(retries)
+    }
+
+    /// Returns the cause of the `error` that has ended the run, and warns about the remaining standbys.
+    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        let (error, remaining) = self.standbys.explain(error);
+        if !remaining.is_empty() {
+            let warning = format!(
+                "these namespaces refuse writes until the import ends, or until `ringwood namespace \
+                 promote NAME`: {}",
+                remaining.join(", ")
+            );
+            output::warn(self.format, &warning);
+        }
+        error
     }
 
     /// Waits for the next attempt. Returns `error` if it is permanent, or has lasted too long.
@@ -257,8 +285,10 @@ impl Job<'_> {
         if self.format == Format::Json {
             return Ok(output::json(&mut io::stdout(), &self.progress)?);
         }
-        let state = match (equal, self.importer.summary.skipped) {
+        let summary = &self.importer.summary;
+        let state = match (equal, summary.skipped) {
             (false, _) => "comparing",
+            (true, _) if summary.has_unaccepted_loss() => "not equal, because functions differ",
             (true, 0) => "equal",
             (true, _) => "equal except for skipped keys",
         };
@@ -281,11 +311,7 @@ fn follow(mut replica: Replica<'_, '_>) -> Result<()> {
         replica.drain();
     }
     followed?;
-    replica.job.report()?;
-    // The new error is permanent. A restart would refuse or flush the databases that are released.
-    replica.retrying(|replica| replica.target.release()).map_err(|error| {
-        anyhow!("the copy is complete, but you must delete the key {POSITION_KEY} in each database: {error:#}")
-    })
+    replica.job.report()
 }
 
 fn apply_and_compare(replica: &mut Replica<'_, '_>) -> Result<()> {
@@ -299,6 +325,7 @@ fn apply_and_compare(replica: &mut Replica<'_, '_>) -> Result<()> {
     let (mut comparison, mut shown, mut shown_at) = (Comparison::default(), None, Instant::now());
     loop {
         replica.apply_batch(u64::MAX)?;
+        replica.report_lag()?;
         let is_idle = replica.is_close() && !comparison.step(replica)?;
         let job = &*replica.job;
         job.patience.note_progress();

@@ -242,22 +242,8 @@ fn lost_track(error: anyhow::Error, name: &str) -> anyhow::Error {
 
 /// Adds the meaning that the failure of a request has for a backup command.
 fn explain(error: ClientError) -> anyhow::Error {
-    if error.is(Code::RouteNotFound) {
-        return anyhow!("this server's version has no cluster backup; upgrade all nodes first");
-    }
-    let is_unknown = |field: &&str| {
-        error
-            .to_string()
-            .contains(&format!("unknown field `{field}`"))
-    };
-    if error.is(Code::JsonInvalid)
-        && ["to", "keep_for", "every_ms", "with_points"]
-            .iter()
-            .any(is_unknown)
-    {
-        return anyhow!("this server's version has no recovery points; upgrade all nodes first");
-    }
-    if error.is(Code::JsonInvalid) && is_unknown(&"dry_run") {
+    // Release 0.19.0 has no dry run for a prune.
+    if error.is(Code::JsonInvalid) && error.detail().contains("unknown field `dry_run`") {
         return anyhow!(
             "this server's version has no dry run for this command; upgrade it first, or pass --yes \
              to run the command itself"

@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::{ArgGroup, Args};
-use ringwood_api::error::Code;
 use ringwood_api::json::MaintenanceBody;
 use ringwood_cli_core::client::{Client, ErrorExt as _};
 use ringwood_cli_core::outcome::Outcome;
@@ -46,22 +45,12 @@ impl CanStop {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let names = self.nodes.join(",");
         let mut obstacles = Obstacles::new(format);
-        let ask = |client: &Client| client.admin().can_stop(&names).with_json().wait();
         let reply = loop {
-            let reply = ask(client).or_else(|error| match error.is(Code::RouteNotFound) {
-                // During an upgrade, another address may lead to a node that can check.
-                true => client.each().find_map(|one| ask(&one).ok()).ok_or(error),
-                false => Err(error),
-            });
-            match reply {
+            match client.admin().can_stop(&names).with_json().wait() {
                 Ok(reply) if reply.can_stop || !self.wait => break reply,
                 Ok(reply) => {
                     obstacles.update(reply.risks.iter().map(|one| one.message.clone()).collect());
                 }
-                Err(error) if error.is(Code::RouteNotFound) => bail!(
-                    "{} cannot check a stop; connect to a node that runs Ringwood 0.19.0 or later",
-                    client.base()
-                ),
                 // The node that is asked may itself be restarting.
                 Err(error) if self.wait && error.is_worth_waiting() => {
                     obstacles.update(vec![error.to_string()]);

@@ -13,8 +13,7 @@ use ringwood_client::blocking::Wait as _;
 pub(crate) enum Upgrade {
     /// Keep the present peer protocol and stored formats, so that an upgrade can be rolled back.
     ///
-    /// The features of later releases stay off until `finish`. Release 0.16.0 lacks this command. To
-    /// upgrade a cluster from it, start the new release with --hold-upgrade.
+    /// The features of later releases stay off until `finish`.
     Hold,
     /// Lift the hold, and switch on the features of the running release. This cannot be undone.
     ///

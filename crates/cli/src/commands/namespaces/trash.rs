@@ -79,10 +79,8 @@ impl DropNamespace {
                 "drop",
                 "`ringwood namespace undrop` can bring the keys back from the trash",
             ),
-            Some(Err(error)) if !error.is(Code::RouteNotFound) => {
-                ("drop", "this cannot be undone unless the trash is on")
-            }
-            Some(_) => (
+            Some(Err(_)) => ("drop", "this cannot be undone unless the trash is on"),
+            Some(Ok(_)) => (
                 "permanently delete",
                 "the trash is off, so this cannot be undone",
             ),

@@ -1,7 +1,11 @@
 //! The resource section of the status page: data, disk, memory, cache, levels, log, clients and
 //! backups.
 
-use ringwood_api::json::{BackupStatus, EncryptionState, NodeState, ProtectionsReply};
+use std::cmp::Reverse;
+
+use ringwood_api::json::{
+    BackupStatus, EncryptionState, NamespaceReply, NodeState, ProtectionsReply,
+};
 use ringwood_cli_core::ui::human;
 use ringwood_cli_core::ui::output::printable;
 use ringwood_cli_core::ui::terminal::{Line, Style, wrap};
@@ -15,6 +19,8 @@ use crate::commands::encryption;
 pub(super) const LABEL: usize = 12;
 /// Width of a usage bar.
 const BAR: usize = 16;
+/// The number of standbys that get a line of their own.
+const STANDBYS_MAX: usize = 5;
 
 /// One labelled entry.
 struct Item {
@@ -30,6 +36,19 @@ pub(super) fn lines(now: &Reading, figures: &Figures, width: usize) -> Vec<Line>
         .iter()
         .flat_map(|item| item_lines(item, width))
         .collect()
+}
+
+/// Describes the standbys, starting with the one that is furthest behind.
+fn standbys(now: &Reading) -> Vec<String> {
+    let mut all = Vec::from_iter(&now.standbys);
+    let lag = |one: &NamespaceReply| one.progress.as_ref()?.lag_ms;
+    all.sort_by_key(|one| Reverse(lag(one).unwrap_or(u64::MAX)));
+    let describe = |one: &&NamespaceReply| Some(format!("{}: {}", one.name, human::role(one)?));
+    let mut lines = Vec::from_iter(all.iter().take(STANDBYS_MAX).filter_map(describe));
+    if let more @ 1.. = all.len() - lines.len() {
+        lines.push(format!("{more} more; see `ringwood namespace list`"));
+    }
+    lines
 }
 
 /// Describes the trash, unless it is empty.
@@ -101,6 +120,7 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
         ),
     ];
     items.extend(reads(now).map(|text| item("disk reads", text)));
+    items.extend(standbys(now).into_iter().map(|text| item("standby", text)));
     items.extend(trash(now).map(|text| item("trash", text)));
     // The cluster section describes the shards of a member.
     let shards = now.cluster.summary.shards.count as u64;
@@ -261,7 +281,7 @@ fn cache(figures: &Figures) -> String {
     format!("{} hit rate", human::percent(figures.hits, all))
 }
 
-/// Describes how the node reads its disk. Earlier releases do not report that.
+/// Describes how the node reads its disk.
 fn reads(now: &Reading) -> Option<String> {
     let uses_ring = now.metrics.get("ringwood_io_uring")? > 0.0;
     let way = if uses_ring { "io_uring" } else { "threads" };

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use futures_util::future::join;
 use ringwood_admin::findings::{self, DATA_SPACES, Facts, Samples};
 use ringwood_api::json::{
-    BackupStatus, ClusterReply, Finding, NodeReply, NodeRow, NodeState, Progress, TrashReply,
+    BackupStatus, ClusterReply, Finding, NamespaceReply, NamespaceRole, NodeReply, NodeRow,
+    NodeState, Progress, TrashReply,
 };
 use ringwood_cli_core::client::{Client, ClientError, Probe};
 use ringwood_client::ErrorKind;
@@ -33,6 +33,9 @@ pub(super) struct Reading {
     #[serde(flatten)]
     pub(super) node: NodeReply,
     pub(super) namespaces: Vec<String>,
+    /// The namespaces that are not primaries.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) standbys: Vec<NamespaceReply>,
     pub(super) cluster: Cluster,
     pub(super) members: Vec<NodeRow>,
     /// The backup jobs and the schedule, if the server reports them.
@@ -150,8 +153,8 @@ impl Reading {
     /// Fetches a reading from the server.
     pub(super) fn take(client: &Client) -> Result<Self, ClientError> {
         let node = client.admin().node().wait()?;
-        let namespaces = match client.namespaces(NAMESPACES_MAX) {
-            Ok(listed) => listed.iter().map(|one| one.name.clone()).collect(),
+        let listed = match client.namespaces(NAMESPACES_MAX) {
+            Ok(listed) => listed,
             // An overloaded server may reject the listing. The metrics show the overload.
             Err(error) if error.kind() == ErrorKind::Rejected => Vec::new(),
             Err(error) => return Err(error),
@@ -159,17 +162,11 @@ impl Reading {
         let admin = client.admin();
         let (findings, summary, nodes) = match admin.findings().wait() {
             Ok(reply) => (Some(reply.findings), Ok(reply.cluster), Ok(reply.nodes)),
-            Err(error) if error.status() == Some(404) => {
-                // The server waits for a frozen member in each request, so they run concurrently.
-                let (summary, nodes) =
-                    join(admin.cluster().into_future(), admin.nodes().into_future()).wait();
-                (None, summary, nodes.map(|reply| reply.nodes))
-            }
             Err(error) => (None, Err(error), Ok(Vec::new())),
         };
         let (cluster, members) = complete_cluster(client, summary, nodes)?;
         let backups = match client.admin().backup_status().wait() {
-            // Releases up to 0.3.0 lack the route, and a joining node has no record of jobs yet.
+            // A joining node has no record of jobs yet.
             Err(error) if error.kind() == ErrorKind::Rejected => None,
             backups => Some(backups?),
         };
@@ -182,7 +179,12 @@ impl Reading {
                 NodeState::DiskHung | NodeState::Failed | NodeState::Waiting | NodeState::Stopping
             ),
             node,
-            namespaces,
+            namespaces: listed.iter().map(|one| one.name.clone()).collect(),
+            standbys: (listed
+                .iter()
+                .filter(|one| one.role != NamespaceRole::Primary))
+            .map(|one| NamespaceReply::clone(one))
+            .collect(),
             cluster,
             members,
             backups,
@@ -236,8 +238,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Derives the findings for a server that reports none, because it predates that report or does not
-    /// know its cluster.
+    /// Derives the findings for a server that reports none, because it does not know its cluster.
     pub(super) fn derive_findings(&mut self) {
         self.findings = findings::detect(&Facts {
             node: &self.node,
@@ -400,8 +401,8 @@ impl Reading {
     }
 }
 
-/// Completes the cluster summary and members. Both are empty for an older server without the cluster
-/// API. A standalone node has only its shards, faults, blocked work, protections and upgrade hold.
+/// Completes the cluster summary and members. A standalone node has only its shards, faults, blocked work,
+/// protections and upgrade hold.
 fn complete_cluster(
     client: &Client,
     summary: Result<ClusterReply, ClientError>,
@@ -421,7 +422,7 @@ fn complete_cluster(
         }
         Err(error) if error.kind() == ErrorKind::Rejected => {
             let cluster = Cluster {
-                error: (error.status() != Some(404)).then(|| error.detail().to_owned()),
+                error: Some(error.detail().to_owned()),
                 ..Cluster::default()
             };
             return Ok((cluster, Vec::new()));

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
 
+use ringwood_api::text;
 use ringwood_server::PeerSecret;
 
 /// The line that precedes each secret but the first.
@@ -58,7 +59,7 @@ pub(crate) fn follow(path: PathBuf, secret: PeerSecret) {
 
 fn parse(path: &Path, contents: &[u8], warnings: &mut Vec<String>) -> Result<PeerSecret, String> {
     let shown = path.display();
-    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = contents {
+    if text::decode(contents).is_some_and(|text| text.as_bytes() != contents) {
         warnings.push(format!(
             "{shown} starts with a byte order mark, and its encoding is part of the peer secret. \
              Nodes with the same text in another encoding cannot connect; give all nodes \

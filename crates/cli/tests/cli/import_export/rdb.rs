@@ -16,7 +16,7 @@ use crate::upgrade::redis_reply;
 
 const IMPORT: [&str; 3] = ["import", "rdb", "-"];
 
-fn fixture(name: &str) -> Vec<u8> {
+pub(super) fn fixture(name: &str) -> Vec<u8> {
     fs::read(format!(
         "{}/../redis/tests/fixtures/{name}.rdb",
         env!("CARGO_MANIFEST_DIR")
@@ -94,7 +94,7 @@ fn bad_file_imports_nothing_and_unsupported_data_is_named() {
 }
 
 /// Starts a server, and returns the address of its Redis listener too.
-fn with_listener() -> (tempfile::TempDir, Server, String) {
+pub(super) fn with_listener() -> (tempfile::TempDir, Server, String) {
     let (directory, address) = (
         tempfile::tempdir().unwrap(),
         free_address().unwrap().to_string(),

@@ -26,10 +26,9 @@ fn no_other_node_can_stop_while_a_ready_node_is_rebuilt() {
     let [first, _second, mut third] = start_nodes(directory.path(), "8", &[]);
     await_complete(&first);
     for number in 0..200_u64 {
-        // The hashes do not compress, so the rebuild takes twenty seconds.
-        let words = (0..12_500).map(|at| (number << 32 | at).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let words = words.map(|word| (word ^ word >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9));
-        let value = Vec::from_iter(words.flat_map(u64::to_le_bytes));
+        // Random bytes do not compress, so the rebuild takes twenty seconds.
+        let mut value = vec![0; 100_000];
+        fastrand::Rng::with_seed(number).fill(&mut value);
         http::send("PUT", &first.url, &format!("/kv/{number}"), &value).unwrap();
     }
     must(&first, "cluster can-stop n1 --wait").assert_stdout("n1 can stop\n");

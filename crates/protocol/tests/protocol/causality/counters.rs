@@ -8,6 +8,8 @@ use ringwood_types::{
     CausalHistory, Dot, DotSet, Hlc, Incarnation, Kind, Object, Sibling, Version, counter,
 };
 
+use crate::chance::Chance;
+
 const NODES: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,19 +46,6 @@ struct World {
     sent: Vec<Object>,
     /// Each increment, its amount, and whether a delete has removed it.
     counted: Vec<(Dot, i64, bool)>,
-}
-
-/// SplitMix64.
-struct Chance(u64);
-
-impl Chance {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).unwrap()
-    }
 }
 
 impl World {
@@ -257,7 +246,7 @@ impl World {
 }
 
 fn run(seed: u64, shortcut: Shortcut) -> Result<(), String> {
-    let mut chance = Chance(seed);
+    let mut chance = Chance::from_state(seed);
     let mut world = World::new(shortcut);
     for _ in 0..4 + chance.below(30) {
         let (at, other) = (chance.below(NODES), chance.below(NODES - 1));

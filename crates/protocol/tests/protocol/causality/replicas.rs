@@ -3,6 +3,8 @@
 //!
 //! Any sent message may be delivered to any replica, at any time, any number of times.
 
+use crate::chance::Chance;
+
 pub mod scripts;
 
 use std::collections::BTreeMap;
@@ -523,20 +525,6 @@ impl World {
     }
 }
 
-/// SplitMix64.
-pub struct Chance(pub u64);
-
-impl Chance {
-    pub fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let below = (mixed ^ (mixed >> 31)) % limit as u64;
-        usize::try_from(below).unwrap()
-    }
-}
-
 /// Delivers a deleted and purged version to a rebuilding replica between two pages.
 pub fn late_between_pages(conflict: Conflict, dress: Dress) -> Check {
     let mut world = World::new(conflict, dress);
@@ -557,7 +545,7 @@ pub fn late_between_pages(conflict: Conflict, dress: Dress) -> Check {
 
 /// Runs a random history and then heals the replicas.
 pub fn run(seed: u64, conflict: Conflict, dress: Dress) -> Check {
-    let mut chance = Chance(seed);
+    let mut chance = Chance::from_state(seed);
     let mut world = World::new(conflict, dress);
     let steps = 10 + chance.below(50);
     let keys = 1 + chance.below(2);

@@ -148,9 +148,23 @@ fn as_json(headers: &KnownHeaders<'_>, body: &[u8]) -> Result<Option<PutBody>> {
     }
     match parse(body) {
         Ok(put) => Ok(Some(put)),
-        Err(problem) if parse::<Envelope>(body).is_ok() => Err(problem),
+        Err(problem) if parse::<Envelope>(body).is_ok() || is_unmarked_envelope(body) => {
+            Err(problem)
+        }
         Err(_) => Ok(None),
     }
+}
+
+/// Returns whether `body` looks like an [`Envelope`] in UTF-16 without a byte order mark. It cannot be
+/// parsed, and must not become the value either.
+fn is_unmarked_envelope(body: &[u8]) -> bool {
+    const FIELD: &[u8] = b"\"\0v\0a\0l\0u\0e\0\"";
+    let first = body
+        .iter()
+        .find(|&&byte| byte != 0 && !byte.is_ascii_whitespace());
+    body.iter().take(2).any(|&byte| byte == 0)
+        && first == Some(&b'{')
+        && body.windows(FIELD.len()).any(|window| window == FIELD)
 }
 
 /// The field that shows that a body is meant as a [`PutBody`], even if it is invalid. Storing such a

@@ -1,60 +1,48 @@
 //! Parses JSON request bodies and decodes the keys and values in them.
 //!
-//! Bodies often come from files, and Windows tools save those with a byte order mark or in UTF-16.
-//! Both are accepted. Text that cannot be converted exactly is rejected.
+//! Bodies often come from files, so a byte order mark may select UTF-8 or UTF-16. Text that cannot be
+//! converted exactly is rejected.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, Object, base64_decode};
+use ringwood_api::text::{self, ENCODINGS};
 use serde::de::DeserializeOwned;
 
 use crate::http::response::problem::{Problem, Result};
 
-const NOT_UNICODE: &str = "it is not UTF-8 or UTF-16 text; save it as UTF-8";
-
 /// Parses a body that must be a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    parse_utf8(&to_utf8(body)?)
+    parse_text(&decode(body)?)
 }
 
 /// Like [`parse`], but a blank body means `{}`.
 pub(crate) fn parse_optional<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    let text = to_utf8(body)?;
+    let text = decode(body)?;
     match text.trim_ascii().is_empty() {
-        true => parse_utf8(b"{}"),
-        false => parse_utf8(&text),
+        true => parse_text("{}"),
+        false => parse_text(&text),
     }
 }
 
-fn parse_utf8<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
-    let parsed = serde_json::from_slice(text).map(|Object(body)| body);
-    parsed.map_err(|error| match std::str::from_utf8(text) {
-        Ok(text) if text.trim_ascii().is_empty() => invalid("it is empty; send a JSON object"),
-        // UTF-32 text ends up here with its zero bytes.
-        Ok(text) if !text.contains('\0') => invalid(error),
-        _ => invalid(NOT_UNICODE),
+fn decode(body: &[u8]) -> Result<Cow<'_, str>> {
+    text::decode(body).ok_or_else(not_text)
+}
+
+fn parse_text<T: DeserializeOwned>(text: &str) -> Result<T> {
+    let parsed = serde_json::from_str(text).map(|Object(body)| body);
+    parsed.map_err(|error| match text.trim_ascii() {
+        "" => invalid("it is empty; send a JSON object"),
+        // UTF-32, and UTF-16 without a byte order mark, end up here with their zero bytes.
+        text if text.contains('\0') => not_text(),
+        _ => invalid(error),
     })
 }
 
-/// Removes a byte order mark and converts UTF-16. Without a mark, UTF-16 is recognized by the zero
-/// byte of its first character, which in JSON is ASCII.
-fn to_utf8(body: &[u8]) -> Result<Cow<'_, [u8]>> {
-    let (bytes, unit): (_, fn([u8; 2]) -> u16) = match body {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return Ok(Cow::Borrowed(rest)),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        [b'{' | b'[' | b' ' | b'\t' | b'\r' | b'\n', 0, ..] => (body, u16::from_le_bytes),
-        [0, b'{' | b'[' | b' ' | b'\t' | b'\r' | b'\n', ..] => (body, u16::from_be_bytes),
-        _ => return Ok(Cow::Borrowed(body)),
-    };
-    let (pairs, rest) = bytes.as_chunks();
-    let chars = char::decode_utf16(pairs.iter().copied().map(unit));
-    match chars.collect::<std::result::Result<String, _>>() {
-        Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
-        _ => Err(invalid(NOT_UNICODE)),
-    }
+fn not_text() -> Box<Problem> {
+    invalid(format_args!("it is not {ENCODINGS}; save it as UTF-8"))
 }
 
 /// Returns the error for a body that the route cannot use.

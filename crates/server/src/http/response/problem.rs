@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use ringwood_api::error::{Code, ProblemBody};
+use ringwood_redis::collection::stream::InvalidRecord;
 use ringwood_service::ServiceError;
 use ringwood_service::data::Missing;
 use serde::Serialize;
@@ -26,6 +27,12 @@ pub(crate) struct Problem {
     pub(super) headers: HeaderMap,
     /// A JSON object with the extension members of the body, or empty.
     extensions: Vec<u8>,
+}
+
+impl From<InvalidRecord> for Box<Problem> {
+    fn from(error: InvalidRecord) -> Self {
+        Problem::new(Code::ParameterInvalid, error.to_string())
+    }
 }
 
 impl From<ServiceError> for Box<Problem> {

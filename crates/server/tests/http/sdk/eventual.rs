@@ -96,7 +96,7 @@ async fn update_merges_siblings_and_replaces_them() {
 }
 
 #[tokio::test]
-async fn last_write_wins_refuses_modify_and_conditions_but_not_update() {
+async fn last_write_wins_refuses_modify_and_conditions() {
     let (_server, client) = start().await;
     let kv = client.default_namespace();
     kv.put("k", "old").ttl(HOUR).await.unwrap();
@@ -115,12 +115,6 @@ async fn last_write_wins_refuses_modify_and_conditions_but_not_update() {
         assert!(refused.is(Code::ConditionUnsupported), "{refused}");
     }
     assert_eq!(kv.get("k").await.unwrap(), entry);
-
-    #[expect(deprecated)]
-    let update = kv.update("k", |_| Some("new"));
-    update.await.unwrap();
-    let updated = kv.get("k").await.unwrap().unwrap();
-    assert_eq!((updated.value, updated.expires_at), ("new".into(), None));
 }
 
 #[tokio::test]

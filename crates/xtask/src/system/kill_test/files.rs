@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use walkdir::WalkDir;
-
-use crate::draw::Draw;
 
 /// The prefix of every key.
 pub(crate) const PREFIX: &str = "tree/";
@@ -94,10 +93,10 @@ impl Files {
     }
 
     /// Splits the files randomly into the keys to delete and an equal share to keep.
-    pub(crate) fn halve(&self, draw: &mut Draw) -> (Vec<String>, ByKey) {
+    pub(crate) fn halve(&self, draw: &mut Rng) -> (Vec<String>, ByKey) {
         let mut gone: Vec<_> = self.paths.keys().cloned().collect();
         for at in (1..gone.len()).rev() {
-            let other = usize::try_from(draw.below(at as u64 + 1)).expect("less than a length");
+            let other = draw.usize(..=at);
             gone.swap(at, other);
         }
         gone.truncate(self.paths.len() / 2);
@@ -136,7 +135,7 @@ mod tests {
         let into = tempfile::tempdir().unwrap();
         let files = Files::gather(Some(from.path()), 8, into.path()).unwrap();
         assert_eq!((files.len(), files.bytes()), (8, 28));
-        let (gone, kept) = files.halve(&mut Draw(1));
+        let (gone, kept) = files.halve(&mut Rng::with_seed(1));
         assert_eq!((gone.len(), kept.len()), (4, 4));
         assert!(gone.iter().all(|key| !kept.contains_key(key)));
         assert!(Files::gather(Some(from.path()), 10, &into.path().join("more")).is_err());

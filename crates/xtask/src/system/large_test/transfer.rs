@@ -5,11 +5,12 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use ureq::{Agent, SendBody};
 
-use crate::draw::Draw;
+use crate::noise;
 
 pub(super) const MIB: u64 = 1 << 20;
 /// The text that every block of a value starts with.
@@ -18,7 +19,7 @@ const BLOCK_LEN: usize = 64 << 10;
 
 /// The bytes of a value. They do not compress, and no two blocks are equal.
 pub(super) struct Content {
-    draw: Draw,
+    draw: Rng,
     left: u64,
     block: io::Cursor<Vec<u8>>,
 }
@@ -26,7 +27,7 @@ pub(super) struct Content {
 impl Content {
     pub(super) fn new(len: u64) -> Self {
         Self {
-            draw: Draw(len),
+            draw: Rng::with_seed(len),
             left: len,
             block: io::Cursor::default(),
         }
@@ -36,7 +37,7 @@ impl Content {
 impl Read for Content {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.block.position() == self.block.get_ref().len() as u64 {
-            let noise = self.draw.bytes(BLOCK_LEN - MARKER.len());
+            let noise = noise::bytes(&mut self.draw, BLOCK_LEN - MARKER.len());
             let mut block = [&MARKER[..], &noise].concat();
             block.truncate(self.left.try_into().unwrap_or(BLOCK_LEN));
             self.left -= block.len() as u64;

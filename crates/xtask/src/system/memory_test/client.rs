@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ringwood_testkit::resp;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A slow client pauses after each piece during its first seconds, which gives 256 KiB/s.
@@ -122,19 +123,11 @@ impl Client {
     }
 
     fn redis(&mut self, request: &Request) -> Result<bool> {
-        let words = Vec::from_iter(
-            request
-                .target
-                .split(' ')
-                .map(|word| format!("${}\r\n{word}\r\n", word.len())),
-        );
-        let head = format!(
-            "*{}\r\n{}${}\r\n",
-            words.len() + 1,
-            words.concat(),
-            request.value.len()
-        );
-        self.send(&[head.as_bytes(), request.value, b"\r\n"])?;
+        let words = request.target.split(' ').map(str::as_bytes);
+        let mut command = Vec::new();
+        resp::encode(&Vec::from_iter(words.chain([request.value])), &mut command);
+        self.send(&[&command])?;
+        // The reply is skipped piece by piece, because a slow client must read it at its own pace.
         let mut missing = 1;
         while missing > 0 {
             let line = self.line()?;

@@ -13,13 +13,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::generator::{self, Pace, Tally};
 use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
 use super::conflicts::succeeded;
 use super::{PATIENCE, Region, until_shipped};
-use crate::draw::Draw;
+use crate::noise;
 use crate::system::ring_test::Nodes;
 use crate::{binary, http, process};
 
@@ -190,7 +191,10 @@ fn put(region: &Region, round: u32, pace: Pace) -> Result<Tally> {
     let urls = region.urls.iter().cycle().take(CONNECTIONS);
     let clients = urls.map(|url| (http::agent(), url));
     generator::run(clients, pace, |(agent, url), number| {
-        let value = Draw((u64::from(round) << 32) | number).bytes(VALUE_LEN);
+        let value = noise::bytes(
+            &mut Rng::with_seed((u64::from(round) << 32) | number),
+            VALUE_LEN,
+        );
         http::put(
             agent,
             &format!("{url}/kv/bench-{round:04}-{number:08}"),

@@ -6,12 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use serde_json::Value;
 use ureq::Agent;
 use ureq::http::{Method, Request};
 
 use super::{PATIENCE, POLL, Region};
-use crate::draw::Draw;
 use crate::http::{self, ask};
 use crate::system::ring_test::are_equal;
 
@@ -50,7 +50,7 @@ pub(super) struct Client {
     other_region: &'static str,
     urls: Vec<String>,
     agent: Agent,
-    draw: Draw,
+    draw: Rng,
     writes: u64,
     keys: BTreeMap<u64, Model>,
 }
@@ -84,7 +84,7 @@ impl Client {
             },
             urls: region.urls.clone(),
             agent: http::agent(),
-            draw: Draw(number),
+            draw: Rng::with_seed(number),
             writes: 0,
             keys: BTreeMap::new(),
         }
@@ -104,8 +104,8 @@ impl Client {
         let mut counts = Counts::default();
         loop {
             let keys = FIRST_KEYS - OLD_KEYS + self.writes / WRITES_PER_NEW_KEY;
-            let key = OLD_KEYS + self.draw.below(keys);
-            let failure = match self.draw.below(4) {
+            let key = OLD_KEYS + self.draw.u64(..keys);
+            let failure = match self.draw.u64(..4) {
                 0 => {
                     let url = self.any_url();
                     self.read(&url, key)?
@@ -207,7 +207,7 @@ impl Client {
     }
 
     fn any_url(&mut self) -> String {
-        self.urls[self.draw.index(self.urls.len())].clone()
+        self.urls[self.draw.usize(..self.urls.len())].clone()
     }
 
     fn key_name(&self, key: u64) -> String {

@@ -6,26 +6,26 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use fastrand::Rng;
 
 use super::cluster::Urls;
 use super::own::Own;
 use super::requests::{Counts, Level, Requests};
 use super::shared::{Party, Shared};
-use crate::draw::Draw;
 
 /// The number of attempts for each final read, when at most one node is down.
 const TRIES: usize = 20;
 
 pub(super) struct Client<'a> {
     requests: Requests,
-    draw: Draw,
+    draw: Rng,
     own: Own,
     party: Party<'a>,
 }
 
 impl<'a> Client<'a> {
     pub(super) fn new(number: u64, urls: &Urls, shared: &'a Shared, seed: u64) -> Self {
-        let draw = |what: u64| Draw(seed ^ (4 * number + what) << 32);
+        let draw = |what: u64| Rng::with_seed(seed ^ (4 * number + what) << 32);
         Self {
             requests: Requests::new(urls.clone(), draw(1)),
             draw: draw(2),
@@ -41,7 +41,7 @@ impl<'a> Client<'a> {
     /// Sends random requests until `ended` is set.
     pub(super) fn work(&mut self, ended: &AtomicBool) -> Result<()> {
         while !ended.load(Ordering::Relaxed) {
-            match self.draw.below(8) {
+            match self.draw.u64(..8) {
                 0..=4 => self.own.act(&mut self.requests)?,
                 _ => self.party.act(&mut self.requests)?,
             }

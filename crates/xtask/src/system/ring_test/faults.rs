@@ -5,10 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::nodes::Nodes;
-use crate::draw::Draw;
 
 /// All faults. Each occurs once, in random order, before any repeats.
 const FAULTS: [Fault; 10] = [
@@ -44,14 +44,14 @@ enum Fault {
 
 pub(super) struct Faults<'a> {
     nodes: &'a mut Nodes,
-    draw: Draw,
+    draw: Rng,
     /// The faults that remain in this round.
     left: Vec<Fault>,
     done: BTreeMap<Fault, u64>,
 }
 
 impl<'a> Faults<'a> {
-    pub(super) fn new(nodes: &'a mut Nodes, draw: Draw) -> Self {
+    pub(super) fn new(nodes: &'a mut Nodes, draw: Rng) -> Self {
         Self {
             nodes,
             draw,
@@ -72,13 +72,13 @@ impl<'a> Faults<'a> {
         if self.left.is_empty() {
             self.left = FAULTS.into();
         }
-        let fault = self.left.swap_remove(self.draw.index(self.left.len()));
+        let fault = self.left.swap_remove(self.draw.usize(..self.left.len()));
         let mut names = self.nodes.names().to_vec();
-        let node = names.swap_remove(self.draw.index(names.len()));
+        let node = names.swap_remove(self.draw.usize(..names.len()));
         eprintln!("{fault:?} {node}");
         self.happens(fault, &node, &names)?;
         *self.done.entry(fault).or_default() += 1;
-        thread::sleep(Duration::from_millis(self.draw.below(3000)));
+        thread::sleep(Duration::from_millis(self.draw.u64(..3000)));
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl<'a> Faults<'a> {
             }
             Fault::OneWay => {
                 let others = others.join(",");
-                let way = match self.draw.below(2) {
+                let way = match self.draw.u64(..2) {
                     0 => format!("{node} > {others}"),
                     _ => format!("{others} > {node}"),
                 };
@@ -120,7 +120,7 @@ impl<'a> Faults<'a> {
             Fault::Added => self.nodes.change(&["add"]),
             Fault::Removed => {
                 self.nodes.urls().until_whole()?;
-                if self.draw.below(2) == 0 {
+                if self.draw.u64(..2) == 0 {
                     self.nodes.order(&["kill", node])?;
                 }
                 self.nodes.change(&["remove", node])
@@ -136,12 +136,12 @@ impl<'a> Faults<'a> {
         self.nodes.order(breaks)?;
         // Sometimes outlast both the client timeout and the time after which peers consider a node
         // down.
-        let longest = if self.draw.below(5) == 0 {
+        let longest = if self.draw.u64(..5) == 0 {
             20_000
         } else {
             5000
         };
-        thread::sleep(Duration::from_millis(self.draw.below(longest)));
+        thread::sleep(Duration::from_millis(self.draw.u64(..longest)));
         self.nodes.order(mends)
     }
 }

@@ -4,13 +4,13 @@
 use std::ops::Range;
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::clock::{Millis, now};
 use super::history::{Asked, Found, History, Written};
 use super::requests::{Level, Outcome, Reply, Requests};
 use super::walk::Walk;
-use crate::draw::Draw;
 
 /// The hot keys. There are few, so each is written often.
 const BUSY: Range<usize> = 0..40;
@@ -25,7 +25,7 @@ const PAGE_TRIES: usize = 3;
 pub(super) struct Own {
     /// The prefix of this client's keys.
     prefix: String,
-    draw: Draw,
+    draw: Rng,
     /// The number of the last value written.
     number: u64,
     keys: Vec<History>,
@@ -37,7 +37,7 @@ type Item = (usize, Option<Written>);
 impl Own {
     pub(super) const KEYS: usize = CALM.end;
 
-    pub(super) fn new(client: u64, draw: Draw) -> Self {
+    pub(super) fn new(client: u64, draw: Rng) -> Self {
         Self {
             prefix: format!("client{client}-key"),
             draw,
@@ -53,14 +53,14 @@ impl Own {
     /// Performs one random operation.
     pub(super) fn act(&mut self, requests: &mut Requests) -> Result<()> {
         let level = self.level();
-        match self.draw.below(32) {
+        match self.draw.u64(..32) {
             0 => {
                 self.scan(level, true, requests)?;
             }
             1..=3 => self.batch(level, requests)?,
             4..=17 => self.write(level, requests),
             _ => {
-                let key = self.draw.index(Self::KEYS);
+                let key = self.draw.usize(..Self::KEYS);
                 self.read(key, level, requests)?;
             }
         }
@@ -68,7 +68,7 @@ impl Own {
     }
 
     fn level(&mut self) -> Level {
-        match self.draw.below(6) {
+        match self.draw.u64(..6) {
             0 => Level::One,
             1 => Level::All,
             _ => Level::Quorum,
@@ -77,18 +77,18 @@ impl Own {
 
     /// Draws a key that may be written at `level`, and a write for it.
     fn change(&mut self, level: Level) -> (usize, Written) {
-        let key = self.draw.index(Self::KEYS);
+        let key = self.draw.usize(..Self::KEYS);
         let rests = CALM.contains(&key) && now() < self.keys[key].written_at() + LEFT_ALONE;
         let key = match level {
             Level::One => WEAK.start + key % WEAK.len(),
-            _ if rests => self.draw.index(BUSY.end),
+            _ if rests => self.draw.usize(..BUSY.end),
             _ => key,
         };
         self.number += 1;
-        let written = match self.draw.below(12) {
+        let written = match self.draw.u64(..12) {
             0 | 1 => Written::Delete,
             2 | 3 if CALM.contains(&key) => Written::Put(self.number, Some(1)),
-            4 => Written::Put(self.number, Some(1 + self.draw.below(14))),
+            4 => Written::Put(self.number, Some(1 + self.draw.u64(..14))),
             5 => Written::Put(self.number, Some(3600)),
             _ => Written::Put(self.number, None),
         };
@@ -97,7 +97,7 @@ impl Own {
 
     /// Returns a value that starts with `number` and has up to 3,000 bytes of padding.
     fn value(&mut self, number: u64) -> String {
-        format!("{number} {}", "x".repeat(self.draw.index(3000)))
+        format!("{number} {}", "x".repeat(self.draw.usize(..3000)))
     }
 
     fn write(&mut self, level: Level, requests: &mut Requests) {
@@ -142,11 +142,11 @@ impl Own {
     /// order.
     fn batch(&mut self, level: Level, requests: &mut Requests) -> Result<()> {
         let mut items: Vec<Item> = Vec::new();
-        for _ in 0..2 + self.draw.below(8) {
+        for _ in 0..2 + self.draw.u64(..8) {
             let (key, written) = self.change(level);
             let before = items.last().map(|&(key, _)| key);
-            let key = before.filter(|_| self.draw.below(3) == 0).unwrap_or(key);
-            items.push((key, (self.draw.below(3) > 0).then_some(written)));
+            let key = before.filter(|_| self.draw.u64(..3) == 0).unwrap_or(key);
+            items.push((key, (self.draw.u64(..3) > 0).then_some(written)));
         }
         let body: Vec<_> = items.iter().map(|&item| self.item(item)).collect();
         let body = json!({ "items": body }).to_string();
@@ -205,7 +205,7 @@ impl Own {
         writes: bool,
         requests: &mut Requests,
     ) -> Result<bool> {
-        let is_reverse = self.draw.below(3) == 0;
+        let is_reverse = self.draw.u64(..3) == 0;
         let range = format!(
             "/v1/kv?prefix={}&reverse={is_reverse}&encoding=utf8",
             self.prefix
@@ -213,7 +213,7 @@ impl Own {
         let mut walk = Walk::new(Self::KEYS, is_reverse);
         let mut cursor = String::new();
         loop {
-            let limit = 1 + self.draw.index(40);
+            let limit = 1 + self.draw.usize(..40);
             let path = format!("{range}&limit={limit}{cursor}");
             let ask = |_| match timed(level, || requests.at(level, "page", "GET", &path, ())) {
                 (Reply::Done(told), asked) => Some((told, asked)),

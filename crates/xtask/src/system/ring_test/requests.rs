@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use fastrand::Rng;
 use serde_json::{Value, json};
 use ureq::http::Request;
 use ureq::{Agent, AsSendBody};
 
 use super::cluster::Urls;
-use crate::draw::Draw;
 
 /// The client timeout. It is shorter than the longest pause of a node.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ impl Outcome {
 pub(super) struct Requests {
     agent: Agent,
     urls: Urls,
-    draw: Draw,
+    draw: Rng,
     counts: Counts,
     /// A valid request that was rejected as malformed, with the response.
     misunderstood: Option<String>,
@@ -111,7 +111,7 @@ pub(super) struct Counts {
 }
 
 impl Requests {
-    pub(super) fn new(urls: Urls, draw: Draw) -> Self {
+    pub(super) fn new(urls: Urls, draw: Rng) -> Self {
         Self {
             agent: crate::http::agent_with(PATIENCE),
             urls,
@@ -191,7 +191,7 @@ impl Requests {
         body: impl AsSendBody,
     ) -> Reply {
         let urls = self.urls.get();
-        let url = &urls[self.draw.index(urls.len())];
+        let url = &urls[self.draw.usize(..urls.len())];
         let request = Request::builder()
             .method(method)
             .uri(format!("{url}{path}"));

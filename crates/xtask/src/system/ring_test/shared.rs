@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::cluster::SIBLINGS;
 use super::elements::{Change, Elements};
 use super::requests::{Reply, Requests, Told};
 use super::sum::Sum;
-use crate::draw::Draw;
 
 /// The number of keys of each kind. It is small so that clients conflict.
 const KEYS: usize = 8;
@@ -31,7 +31,7 @@ pub(super) struct Shared {
 /// One client's state for the shared keys.
 pub(super) struct Party<'a> {
     shared: &'a Shared,
-    draw: Draw,
+    draw: Rng,
     /// The siblings of each key that this client read last.
     read: [Read; KEYS],
 }
@@ -61,7 +61,7 @@ fn lock<T>(model: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<'a> Party<'a> {
-    pub(super) fn new(shared: &'a Shared, draw: Draw) -> Self {
+    pub(super) fn new(shared: &'a Shared, draw: Rng) -> Self {
         Self {
             shared,
             draw,
@@ -71,13 +71,13 @@ impl<'a> Party<'a> {
 
     /// Performs one random operation on a shared key.
     pub(super) fn act(&mut self, requests: &mut Requests) -> Result<()> {
-        let key = self.draw.index(KEYS);
-        match self.draw.below(6) {
+        let key = self.draw.usize(..KEYS);
+        match self.draw.u64(..6) {
             0 => self.change_siblings(key, requests),
             1 => self.change_set(key, requests)?,
             2 => self.count(key, requests),
             _ => {
-                let at = self.draw.index(Self::KEYS);
+                let at = self.draw.usize(..Self::KEYS);
                 self.read(at, requests)?;
             }
         }
@@ -102,14 +102,14 @@ impl<'a> Party<'a> {
     fn change_siblings(&mut self, key: usize, requests: &mut Requests) {
         let model = &self.shared.siblings[key];
         let path = format!("/v1/namespaces/{SIBLINGS}/raw/key{key}");
-        if self.draw.below(4) == 0 {
+        if self.draw.u64(..4) == 0 {
             self.read[key] = Read::default();
         }
         let read = &self.read[key];
         let context = read.context.as_deref();
         // Delete only with a context. Without one, the client cannot know which siblings were
         // removed.
-        let deletes = context.is_some() && self.draw.below(5) == 0;
+        let deletes = context.is_some() && self.draw.u64(..5) == 0;
         let change = Change {
             adds: (!deletes).then(|| self.shared.next()),
             takes: read.elements.clone(),
@@ -153,10 +153,10 @@ impl<'a> Party<'a> {
     fn change_set(&mut self, key: usize, requests: &mut Requests) -> Result<()> {
         let model = &self.shared.sets[key];
         let certain: Vec<u64> = lock(model).certain().collect();
-        let is_long = certain.len() > SET_LEN / 2 + self.draw.index(SET_LEN);
+        let is_long = certain.len() > SET_LEN / 2 + self.draw.usize(..SET_LEN);
         let change = match is_long {
             true => Change {
-                takes: [certain[self.draw.index(certain.len())]].into(),
+                takes: [certain[self.draw.usize(..certain.len())]].into(),
                 ..Change::default()
             },
             false => Change {
@@ -210,7 +210,7 @@ impl<'a> Party<'a> {
 
     fn count(&mut self, key: usize, requests: &mut Requests) {
         let model = &self.shared.sums[key];
-        let by = self.draw.below(9) + 1;
+        let by = self.draw.u64(..9) + 1;
         lock(model).begins(by);
         let reply = requests.post(&format!("/v1/counters/key{key}"), &json!({ "by": by }));
         lock(model).ended(by, reply.outcome());

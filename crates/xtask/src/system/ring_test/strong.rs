@@ -24,11 +24,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::faults::Faults;
 use super::nodes::Nodes;
-use crate::draw::Draw;
 use crate::{binary, process};
 
 use clients::Clients;
@@ -89,8 +89,8 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
 
     let mut clients = Clients::open(&urls, seed, arguments.clients, &[])?;
     let scripts = Scripts::new(Listeners(urls.clone()));
-    let faults = clients.work_during(scripts.clients(Draw(seed)), |has_failed| {
-        let mut faults = Faults::new(&mut nodes, Draw(seed));
+    let faults = clients.work_during(scripts.clients(Rng::with_seed(seed)), |has_failed| {
+        let mut faults = Faults::new(&mut nodes, Rng::with_seed(seed));
         let until = Instant::now() + Duration::from_secs(arguments.seconds);
         while Instant::now() < until && !has_failed() {
             faults.next()?;

@@ -20,14 +20,14 @@ pub(super) type Sections = BTreeMap<String, Section>;
 ///
 /// # Errors
 /// Returns the number of the first line that is not a header, a comment or a setting in a section.
-pub(super) fn parse(bytes: &[u8]) -> Result<Sections, usize> {
-    let text = decode(bytes).replace("\r\n", "\n");
+pub(super) fn parse(text: &str) -> Result<Sections, usize> {
+    let text = text.replace("\r\n", "\n");
     let mut sections = Sections::new();
     let mut section: Option<&mut Section> = None;
     // The indentation and the name of the setting that has opened a group.
     let mut group: Option<(usize, String)> = None;
     for (number, line) in (1_usize..).zip(text.split(['\n', '\r'])) {
-        let line = without_comment(line.trim_start_matches('\u{feff}'));
+        let line = without_comment(line);
         let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
         if let Some(header) = line.strip_prefix('[') {
             let words = header.split_once(']').ok_or(number)?.0.split_whitespace();
@@ -49,18 +49,6 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Sections, usize> {
         }
     }
     Ok(sections)
-}
-
-/// Decodes UTF-8, or the UTF-16 that Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> String {
-    let unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    String::from_utf16_lossy(&Vec::from_iter(
-        bytes.as_chunks::<2>().0.iter().copied().map(unit),
-    ))
 }
 
 /// Removes a comment, which begins a line or follows white space. A secret may begin with `#`.

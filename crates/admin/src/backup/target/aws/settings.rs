@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use ringwood_api::text::{self, ENCODINGS};
+
 use super::ini::{self, Section, Sections};
 use crate::backup::target::variables::Variables;
 
@@ -144,7 +146,9 @@ fn read_sections(variables: &Variables, variable: &str, default: &str) -> Result
     if named.is_none() && !path.exists() {
         return Ok(Sections::new());
     }
-    ini::parse(&read(variable, &path)?).map_err(|line| {
+    let bytes = read(variable, &path)?;
+    let not_text = || format!("{} is not {ENCODINGS}; save it as UTF-8", path.display());
+    ini::parse(&text::decode(&bytes).ok_or_else(not_text)?).map_err(|line| {
         format!(
             "line {line} of {} must be a [section], or a `name = value` below one",
             path.display()

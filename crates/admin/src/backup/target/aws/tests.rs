@@ -11,7 +11,7 @@ const SERVICES: &str = "endpoint_url=http://all\nservices=mine\n[services mine]\
 /// Resolves variables that are separated by commas, and the lines that follow `[default]`.
 fn resolve(variables: &str, profile: &str) -> Result<AmazonS3Builder, String> {
     let variables = Variables::new(variables.split(',').filter_map(|one| one.split_once('=')));
-    let config = ini::parse(format!("[default]\n{profile}").as_bytes()).unwrap();
+    let config = ini::parse(&format!("[default]\n{profile}")).unwrap();
     configure(
         &Settings::new(&variables, ini::Sections::new(), config)?,
         "b",
@@ -36,11 +36,12 @@ fn file_is_read_as_windows_saves_it_and_a_malformed_line_is_named() {
         "\u{feff}[ profile  'a b' ] ; c\r\n# region = b\r\n  Region = c=d \r\n  output: text";
     let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
     for bytes in [text.as_bytes(), &wide] {
-        let section = &ini::parse(bytes).unwrap()["profile a b"];
+        let text = ringwood_api::text::decode(bytes).unwrap();
+        let section = &ini::parse(&text).unwrap()["profile a b"];
         assert_eq!((&*section["region"], &*section["output"]), ("c=d", "text"));
     }
     for text in ["\nregion=a", "\r\n[default", "[default]\nregion a"] {
-        assert_eq!(ini::parse(text.as_bytes()), Err(2));
+        assert_eq!(ini::parse(text), Err(2));
     }
 }
 

@@ -7,11 +7,11 @@
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_api::well_known::SCRIPTS_NAMESPACE;
 use ringwood_cli_core::client::{Client, ClientError, Range};
 use ringwood_cli_core::retry::Retry;
 use ringwood_redis::rdb::restore_functions;
 use ringwood_redis::script::Libraries;
-use ringwood_service::admin::SCRIPTS_NAMESPACE;
 
 use crate::import_export::collections::Parts;
 use crate::import_export::export::PAGE;

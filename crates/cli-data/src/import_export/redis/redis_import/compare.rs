@@ -17,8 +17,8 @@ use ringwood_redis::rdb::Key;
 
 use super::bulk::restore;
 use super::replica::{CLOCK_TOLERANCE_MS, Replica};
+use super::standbys::POSITION_KEY;
 use super::status::Status;
-use super::target::POSITION_KEY;
 use crate::import_export::import::now_ms;
 use crate::import_export::redis::redis_connection::{Connection, OutOfMemory, words};
 
@@ -139,6 +139,7 @@ impl Comparison {
         let page = match side {
             Side::Source => replica.source(database)?.call(&scan)?,
             Side::Target => {
+                replica.own(database)?;
                 replica.retrying(|replica| replica.target.in_database(database)?.call(&scan))?
             }
         };

@@ -9,12 +9,13 @@
 //! | delay its shutdown until the import acknowledges | closes the link |
 //! | pause writes without end for a `FAILOVER` that it accepted only because of the import | aborts it |
 //!
-//! The guard also closes the link to a replica that has lost its primary.
+//! The guard also closes the link to a replica that has lost its primary, and samples the source's offset,
+//! from which the lag follows.
 
 use std::net::{Shutdown, TcpStream};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use ringwood_cli_core::ui::output::{self, Format};
@@ -24,6 +25,7 @@ use crate::import_export::redis::redis_connection::{Connection, Endpoint};
 use crate::import_export::remote::Broken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const UNPOISONED: &str = "the lock is not poisoned";
 
 /// Watches the source until it is dropped, which also closes the link.
 pub(super) struct Guard(Arc<Shared>);
@@ -32,6 +34,14 @@ struct Shared {
     link: TcpStream,
     /// The reason for which the guard has closed the link.
     reason: OnceLock<String>,
+    sample: Mutex<Option<Sample>>,
+}
+
+/// An offset that covers every command which the source had run at a moment.
+#[derive(Clone, Copy)]
+pub(super) struct Sample {
+    pub(super) offset: u64,
+    pub(super) at: Instant,
 }
 
 struct Watcher {
@@ -53,6 +63,7 @@ impl Guard {
         let shared = Arc::new(Shared {
             link,
             reason: OnceLock::new(),
+            sample: Mutex::new(None),
         });
         let guard = Self(Arc::clone(&shared));
         let mut watcher = Watcher {
@@ -64,7 +75,7 @@ impl Guard {
         thread::spawn(move || {
             while Arc::strong_count(&shared) > 1 {
                 // The link detects an unavailable source by itself.
-                if let Ok(Some(reason)) = watcher.poll() {
+                if let Ok(Some(reason)) = watcher.poll(&shared) {
                     _ = shared.reason.set(reason);
                     _ = shared.link.shutdown(Shutdown::Both);
                     return;
@@ -73,6 +84,11 @@ impl Guard {
             }
         });
         guard
+    }
+
+    /// Returns the latest sample of the source's offset.
+    pub(super) fn sample(&self) -> Option<Sample> {
+        *self.0.sample.lock().expect(UNPOISONED)
     }
 
     /// Replaces an `error` of the link if the guard has caused it.
@@ -93,9 +109,12 @@ impl Drop for Guard {
 
 impl Watcher {
     /// Returns the reason to close the link, if there is one.
-    fn poll(&mut self) -> Result<Option<String>> {
+    fn poll(&mut self, shared: &Shared) -> Result<Option<String>> {
         let mut source = (self.connection.take()).map_or_else(|| self.source.connect(), Ok)?;
+        let at = Instant::now();
         let status = Status::read(&mut source)?;
+        let offset = status.offset()?;
+        *shared.sample.lock().expect(UNPOISONED) = Some(Sample { offset, at });
         if !status.is("master_failover_state", "waiting-for-sync") {
             self.had_real_replicas = status.has_real_replicas();
         } else if !self.had_real_replicas && !status.has_real_replicas() {

@@ -126,7 +126,12 @@ impl Link {
         self.reader.offset
     }
 
-    /// Returns the number of bytes that have arrived after that.
+    /// Returns the latest sample of the source's own offset.
+    pub(super) fn sample(&self) -> Option<guard::Sample> {
+        self.guard.sample()
+    }
+
+    /// Returns the number of bytes that have arrived after [`Self::offset`].
     pub(super) fn lag(&self) -> u64 {
         self.spool.lock().received - self.offset()
     }

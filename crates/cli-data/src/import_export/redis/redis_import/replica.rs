@@ -19,10 +19,13 @@ use ringwood_redis::rdb::{self, Event};
 use super::Job;
 use super::bulk::Bulk;
 use super::guard::{self, Guard};
+use super::lag::Lag;
 use super::link::Link;
 use super::settings::Settings;
 use super::status::{PRIMARY_SILENCE_MAX, Status, cut_off};
+use super::takeover;
 use super::target::{Position, Target};
+use crate::import_export::loss::Loss;
 use crate::import_export::redis::rdb_import::decompressed;
 use crate::import_export::redis::redis_connection::{Connection, Endpoint, words};
 use crate::import_export::remote::Broken;
@@ -57,6 +60,7 @@ pub(super) struct Replica<'j, 'a> {
     /// Set by every change that is not possibly an expiry.
     pub(super) has_seen_write: bool,
     link: Link,
+    lag: Lag,
     /// The position after the latest batch.
     position: Position,
     /// Whether every command that was read has been applied, so that another batch may follow.
@@ -74,6 +78,7 @@ impl<'j, 'a> Replica<'j, 'a> {
         let status = Status::read(&mut connection)?;
         let first_offset = status.offset()?;
         let stored = check_start(job, &mut connection, &status, &mut target)?;
+        takeover::inherit(job, &mut target)?;
         let resumed = stored
             .as_ref()
             .and_then(|one| Some((one.history.as_deref()?, one.offset)));
@@ -84,6 +89,7 @@ impl<'j, 'a> Replica<'j, 'a> {
             connection.socket.try_clone()?,
             job.format,
         );
+        let requested_at = Instant::now();
         let (link, snapshot) = Link::open(connection, guard, resumed)?;
         // INVARIANT follow-4: a replica can load other data without closing its connections.
         ensure!(
@@ -113,6 +119,7 @@ impl<'j, 'a> Replica<'j, 'a> {
             },
             has_seen_write: false,
             link,
+            lag: Lag::new(snapshot.as_ref().map(|_| requested_at)),
             position,
             is_between_batches: true,
             first_offset,
@@ -122,7 +129,16 @@ impl<'j, 'a> Replica<'j, 'a> {
         }
         replica.position.history = replica.position.loading.take();
         replica.apply(replica.target.home, &[])?;
+        takeover::set_loading(replica.job, &mut replica.target, false)?;
         Ok(replica)
+    }
+
+    /// Reports the lag to Ringwood, if it is known. Otherwise the previous report keeps ageing.
+    pub(super) fn report_lag(&mut self) -> Result<()> {
+        match self.lag.measure(self.position.offset, self.link.sample()) {
+            Some(lag) => self.job.standbys.report(Some(lag)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the ordinary connection to the source, with `database` selected. A source with a `timeout`
@@ -311,7 +327,12 @@ impl<'j, 'a> Replica<'j, 'a> {
     pub(super) fn own(&mut self, database: u64) -> Result<()> {
         self.retrying(|replica| match replica.target.owned.contains(&database) {
             true => Ok(()),
-            false => replica.target.reset(database, &replica.position),
+            false => takeover::reset(
+                replica.job,
+                &mut replica.target,
+                database,
+                &replica.position,
+            ),
         })
     }
 
@@ -331,14 +352,21 @@ impl<'j, 'a> Replica<'j, 'a> {
             Ok(())
         });
         checked.context("nothing was imported from the source's snapshot")?;
+        // ORDER: no database changes before all are known to be free.
+        for &database in &databases {
+            takeover::create(self.job, database)?;
+            takeover::check_free(self.job, &mut self.target, database)?;
+        }
+        takeover::set_loading(self.job, &mut self.target, true)?;
         // ORDER: the home database has the lowest number, so it loses its old position first.
-        databases
-            .into_iter()
-            .try_for_each(|database| self.target.reset(database, &self.position))?;
+        for database in databases {
+            takeover::reset(self.job, &mut self.target, database, &self.position)?;
+        }
         self.job.may_start_over = false;
         let mut bulk = Bulk::default();
         rdb::read_file(BufReader::new(decompressed(snapshot)?), |event| {
             self.job.check_interrupts()?;
+            self.job.standbys.report(None)?;
             if bulk.is_due(&event) {
                 self.store(&mut bulk)?;
             }
@@ -347,8 +375,16 @@ impl<'j, 'a> Replica<'j, 'a> {
         self.store(&mut bulk)?;
         let job = &mut *self.job;
         job.importer.send()?;
+        let home = self.target.home;
+        let term = job
+            .standbys
+            .term(home)
+            .expect("the home database was reset");
         job.importer.load_libraries(|| {
-            Endpoint::of_ringwood(job.client, job.args.listener.as_deref())?.connect()
+            let endpoint = Endpoint::of_ringwood(job.client, job.args.listener.as_deref())?;
+            let mut listener = endpoint.connect()?;
+            listener.select(&self.target.name(home), term)?;
+            Ok(listener)
         });
         job.progress.snapshots += 1;
         job.patience.note_progress();
@@ -435,20 +471,22 @@ impl<'j, 'a> Replica<'j, 'a> {
         replies.map_or(Vec::new(), |replies| replies[0].strings())
     }
 
-    /// Libraries are outside of any transaction. A repeated change fails, or has no further effect.
+    /// Libraries are outside of any transaction, so a change may be repeated. One that fails is a loss,
+    /// because the comparison does not cover libraries.
     fn change_functions(&mut self, command: &Command) -> Result<()> {
-        let replies = self.retrying(|Self { target, .. }| {
-            target
-                .in_database(target.home)?
-                .pipeline(&[command.args().to_vec()])
-        })?;
+        let request = [repeatable(command)];
+        let replies = self
+            .retrying(|Self { target, .. }| target.in_database(target.home)?.pipeline(&request))?;
         self.has_seen_write = true;
         if let [Response::Error(text)] = &replies[..]
-            && !text.contains("already exists")
             && !text.contains("Library not found")
         {
             let name = "a change of the functions".to_owned();
-            self.job.importer.summary.skip(name, text.clone());
+            output::warn(self.job.format, &format!("{name} has failed: {text}"));
+            self.job
+                .importer
+                .summary
+                .lose(Loss::Functions, name, text.clone());
         }
         Ok(())
     }
@@ -572,9 +610,11 @@ fn check_start(
         Broken("the source is loading its data".to_owned())
     );
     guard::check_link(source, status, 1)?;
-    let stored = target
-        .position(target.home)?
-        .filter(|_| target.owned.contains(&target.home) && !job.may_start_over);
+    let continues = target.owned.contains(&target.home) && !job.may_start_over;
+    let stored = match continues {
+        true => target.position(target.home)?,
+        false => None,
+    };
     if let Some(stored) = &stored {
         target.check_continues(stored, status)?;
     }
@@ -583,12 +623,29 @@ fn check_start(
             && status.number("repl_backlog_first_byte_offset") <= Some(one.offset + 1)
     });
     for database in databases_in(status, job).into_iter().chain([target.home]) {
-        target.check_free(database)?;
+        takeover::check_free(job, target, database)?;
     }
     if !can_resume && !job.knows_of_source_file && guard::leaves_file(source, status)? {
         job.announce_source_file()?;
     }
     Ok(stored)
+}
+
+/// Returns a change of the functions in a form that replaces existing libraries. The change has succeeded
+/// on the source, so it has the same effect in that form.
+fn repeatable(command: &Command) -> Vec<Bytes> {
+    let is = |arg: &Bytes, word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
+    match command.args() {
+        [_, action, .., source] if is(action, "load") => {
+            words(&[b"function".as_slice(), b"load", b"replace", source])
+        }
+        [_, action, payload, policy @ ..]
+            if is(action, "restore") && policy.iter().all(|word| is(word, "append")) =>
+        {
+            words(&[b"function".as_slice(), b"restore", payload, b"replace"])
+        }
+        args => args.to_vec(),
+    }
 }
 
 fn new_history() -> Broken {

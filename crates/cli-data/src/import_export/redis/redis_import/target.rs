@@ -2,22 +2,22 @@
 //!
 //! A transaction uses one database, so each has its own position, in the key [`POSITION_KEY`]. The *home*
 //! database is written last. The stream resumes at its position, and the other databases skip the
-//! commands that they already have.
+//! commands that they already have. The connection names the [term](super::standbys) of the selected database.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use ringwood_api::json::{NamespaceRole, RoleReply, TermId};
 use ringwood_redis::migration::Response;
 use ringwood_redis::session::Database;
 use serde::{Deserialize, Serialize};
 
 use super::Job;
+use super::standbys::{POSITION_KEY, as_import};
 use super::status::Status;
 use crate::import_export::redis::redis_connection::{Connection, Endpoint, words};
 use crate::import_export::remote::Broken;
-
-pub(super) const POSITION_KEY: &str = "ringwood:import";
 
 /// A point in the replication stream of a source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,12 +38,16 @@ pub(super) struct Target {
     /// The namespace of the only database, if the user has chosen one.
     namespace: Option<String>,
     selected: Option<u64>,
+    /// The term in which each database is used. That of a database which this run does not hold serves only reads.
+    terms: BTreeMap<u64, TermId>,
     replaces: bool,
     /// The [`Position::source`] of this import.
     pub(super) origin: String,
     pub(super) home: u64,
     /// The databases that have a position.
     pub(super) owned: BTreeSet<u64>,
+    /// The roles of those among them that an earlier run has left, and that this run has not taken yet.
+    pub(super) inherited: BTreeMap<u64, RoleReply>,
 }
 
 impl Target {
@@ -58,20 +62,13 @@ impl Target {
             connection,
             namespace,
             selected: None,
+            terms: BTreeMap::new(),
             replaces: job.args.replace,
             origin: job.source.address(),
             home: only.unwrap_or(0),
             owned: BTreeSet::new(),
+            inherited: BTreeMap::new(),
         };
-        // The listener creates a numbered database with a writer's token, but no other namespace.
-        if target.namespace.is_some() {
-            job.importer.select(target.home)?;
-        }
-        if let Some(stored) = target.position(target.home)?
-            && (stored.history.is_some() || stored.loading.is_some())
-        {
-            target.origin = stored.source;
-        }
         let mut databases = BTreeSet::from([target.home]);
         if only.is_none() {
             let numbers = job
@@ -81,15 +78,47 @@ impl Target {
                 .filter_map(|one| Database::number_of(&one.name));
             databases.extend(numbers.map(|number| u64::from(number.unsigned_abs())));
         }
+        // ORDER: the home database has the lowest number, so it supplies the origin first.
         for database in databases {
-            if target
-                .position(database)?
-                .is_some_and(|stored| stored.source == target.origin)
-            {
-                target.owned.insert(database);
-            }
+            target.inspect(job, database)?;
         }
         Ok(target)
+    }
+
+    /// Finds out whether the import owns `database`. A promoted database is the application's, whatever
+    /// keys it has.
+    fn inspect(&mut self, job: &Job<'_>, database: u64) -> Result<()> {
+        let mut inherited = None;
+        if let Some(term) = job.standbys.term(database) {
+            self.use_term(database, term);
+        } else {
+            inherited = job
+                .standbys
+                .role(database)?
+                .filter(|seen| as_import(&seen.role).is_some());
+            let Some(seen) = &inherited else {
+                return Ok(());
+            };
+            self.use_term(database, &seen.current);
+        }
+        let Some(stored) = self.position(database)? else {
+            return Ok(());
+        };
+        if database == self.home && (stored.history.is_some() || stored.loading.is_some()) {
+            self.origin.clone_from(&stored.source);
+        }
+        if stored.source == self.origin {
+            self.owned.insert(database);
+            self.inherited
+                .extend(inherited.map(|seen| (database, seen)));
+        }
+        Ok(())
+    }
+
+    /// Names `term` in all further commands for `database`.
+    pub(super) fn use_term(&mut self, database: u64, term: &TermId) {
+        self.terms.insert(database, term.clone());
+        self.selected = None;
     }
 
     /// Returns the argument of `SELECT` for `database`.
@@ -99,10 +128,14 @@ impl Target {
 
     /// Returns the connection, with `database` selected.
     pub(super) fn in_database(&mut self, database: u64) -> Result<&mut Connection> {
-        if self.selected.replace(database) != Some(database) {
+        if self.selected.take() != Some(database) {
+            let term = self.terms.get(&database);
+            let term =
+                term.with_context(|| format!("the import has not taken database {database}"))?;
             let name = self.name(database);
-            self.connection.call(&["select", &name])?;
+            self.connection.select(&name, term)?;
         }
+        self.selected = Some(database);
         Ok(&mut self.connection)
     }
 
@@ -149,27 +182,32 @@ impl Target {
         };
         bail!(
             "{reason}. The copy in Ringwood {state}. If another server has taken over, run the import \
-             with its URL. To keep the copy as it is, delete the key {POSITION_KEY} in \
+             with its URL. To keep the copy as it is, run `ringwood namespace promote` for \
              each database. To replace it with the source's data, pass --start-over"
         )
     }
 
-    /// Checks that the import may delete the keys of `database`.
-    pub(super) fn check_free(&mut self, database: u64) -> Result<()> {
+    /// Checks that the import may delete the keys of `database`, which has the role that was `seen`.
+    pub(super) fn check_free(&mut self, database: u64, seen: &RoleReply) -> Result<()> {
         // INVARIANT follow-2
-        let is_free = self.replaces
-            || self.owned.contains(&database)
-            || self.in_database(database)?.call(&["dbsize"])? == Response::Integer(0);
+        if self.replaces || self.owned.contains(&database) {
+            return Ok(());
+        }
         ensure!(
-            is_free,
+            seen.role == NamespaceRole::Primary || as_import(&seen.role).is_some(),
+            "another command feeds database {database} in Ringwood, or is switching it; --replace ends \
+             that, and deletes its keys"
+        );
+        self.use_term(database, &seen.current);
+        ensure!(
+            self.in_database(database)?.call(&["dbsize"])? == Response::Integer(0),
             "database {database} in Ringwood already has keys; --replace deletes them"
         );
         Ok(())
     }
 
-    /// Empties `database`, and gives it a `position`.
+    /// Empties `database`, which this run holds, and gives it a `position`.
     pub(super) fn reset(&mut self, database: u64, position: &Position) -> Result<()> {
-        self.check_free(database)?;
         let is_empty = self.in_database(database)?.call(&["dbsize"])? == Response::Integer(0);
         let flush = (!is_empty).then(|| words(&["flushdb"]));
         let mut taken = self.commit(flush, position)?;
@@ -214,13 +252,5 @@ impl Target {
             Response::Error(text) => Ok(Err(text)),
             _ => Err(Broken("another connection has moved the position".to_owned()).into()),
         }
-    }
-
-    /// Removes the positions. A later import then treats the data as the application's.
-    pub(super) fn release(&mut self) -> Result<()> {
-        for database in self.owned.clone() {
-            self.in_database(database)?.call(&["del", POSITION_KEY])?;
-        }
-        Ok(())
     }
 }

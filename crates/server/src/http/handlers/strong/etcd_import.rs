@@ -1,6 +1,7 @@
 //! Handlers for `/etcd-import`, which fills a new namespace with the keys and revisions of an etcd.
 
 use ringwood_api::json::{Encoding, EtcdImportBody, EtcdItem, EtcdLoadBody, EtcdLoadReply};
+use ringwood_service::auth::Operation;
 use ringwood_strong::model::{Item, Record};
 
 use crate::http::handlers::call::Call;
@@ -35,7 +36,10 @@ async fn begin(call: &mut Call<'_>) -> Result<FullResponse> {
 }
 
 async fn load(call: &mut Call<'_>) -> Result<FullResponse> {
-    let namespace = call.namespace()?;
+    // The route needs an administrator. It also writes keys, so the term of a feeder applies to it.
+    let administered = call.namespace()?;
+    let namespaces = call.app.service.namespaces();
+    let namespace = namespaces.resolve(&call.context, Operation::Txn, Some(administered.name()))?;
     call.query.finish()?;
     let received = call.read_elements().await?;
     let body: EtcdLoadBody = parse(&received.bytes)?;

@@ -9,13 +9,13 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use super::super::cluster::{PATIENCE, POLL};
 use super::super::requests::{Outcome, Reply, Requests, Told};
 use super::NAMESPACE;
-use crate::draw::Draw;
 
 /// The prefix of the keys of all accounts.
 pub(super) const PREFIX: &str = "account-";
@@ -73,7 +73,7 @@ impl fmt::Display for Account {
 /// Opens the accounts with `keys` in one transaction.
 pub(super) fn open_all(
     requests: &mut Requests,
-    draw: &mut Draw,
+    draw: &mut Rng,
     keys: impl Iterator<Item = String>,
 ) -> Result<()> {
     let account = Account {
@@ -122,7 +122,7 @@ pub(super) fn scan(requests: &mut Requests, namespace: &str) -> Result<(Accounts
 }
 
 /// Runs a transaction that writes, and returns whether it was committed.
-pub(super) fn transact(requests: &mut Requests, draw: &mut Draw, body: &Value) -> Result<bool> {
+pub(super) fn transact(requests: &mut Requests, draw: &mut Rng, body: &Value) -> Result<bool> {
     let path = format!("{NAMESPACE}/txn?encoding=utf8");
     let send = |key: (&str, &str)| requests.send("POST", &path, &[key], body.to_string());
     match until_known(draw, send)? {
@@ -134,10 +134,10 @@ pub(super) fn transact(requests: &mut Requests, draw: &mut Draw, body: &Value) -
 /// Repeats a write with one idempotency key until its outcome is known. `send` gets the header with
 /// that key. Returns `None` if the write was not applied.
 pub(super) fn until_known(
-    draw: &mut Draw,
+    draw: &mut Rng,
     mut send: impl FnMut((&str, &str)) -> Reply,
 ) -> Result<Option<Told>> {
-    let (key, began) = (draw.below(u64::MAX).to_string(), Instant::now());
+    let (key, began) = (draw.u64(..).to_string(), Instant::now());
     let mut may_be_applied = false;
     loop {
         match send(("idempotency-key", &key)) {

@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::super::requests::{Reply, Requests};
 use super::NAMESPACE;
 use super::account::{self, Account, Accounts, OPENING_BALANCE, PREFIX};
 use super::history::History;
-use crate::draw::Draw;
 
 const ACCOUNTS: u32 = 12;
 
@@ -18,19 +18,19 @@ pub(super) fn keys() -> impl Iterator<Item = String> {
 }
 
 /// Audits all accounts or makes a transfer. Returns whether a transfer was committed.
-pub(super) fn act(requests: &mut Requests, draw: &mut Draw, history: &mut History) -> Result<bool> {
+pub(super) fn act(requests: &mut Requests, draw: &mut Rng, history: &mut History) -> Result<bool> {
     let mut keys: Vec<_> = keys().collect();
-    if draw.below(5) == 0 {
+    if draw.u64(..5) == 0 {
         if let Some(entries) = read(requests, &keys, history)? {
             check_total(&parse(&entries)?)?;
         }
         return Ok(false);
     }
-    let pair = [(); 2].map(|()| keys.swap_remove(draw.index(keys.len())));
+    let pair = [(); 2].map(|()| keys.swap_remove(draw.usize(..keys.len())));
     let Some(entries) = read(requests, &pair, history)? else {
         return Ok(false);
     };
-    let amount = 1 + draw.below(100).cast_signed();
+    let amount = 1 + draw.u64(..100).cast_signed();
     let (mut conditions, mut written) = (Vec::new(), Accounts::new());
     for (entry, amount) in entries.iter().zip([-amount, amount]) {
         let (key, account) = Account::of_entry(entry)?;

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::threads;
 use serde_json::{Value, json};
 
@@ -13,7 +14,6 @@ use super::super::requests::{Counts, Requests};
 use super::history::History;
 use super::watcher::Watcher;
 use super::{NAMESPACE, account, bank, counter};
-use crate::draw::Draw;
 
 /// One step of a client. A thread repeats it until the load ends or the step finds a violation.
 pub(super) type Step<'a> = Box<dyn FnMut() -> Result<()> + Send + 'a>;
@@ -22,7 +22,7 @@ pub(super) type Step<'a> = Box<dyn FnMut() -> Result<()> + Send + 'a>;
 type Task<'a> = Box<dyn FnOnce(&AtomicBool) -> Result<()> + Send + 'a>;
 
 /// Makes one attempt to write, and returns whether it was committed.
-type Act = fn(&mut Requests, &mut Draw, &mut History) -> Result<bool>;
+type Act = fn(&mut Requests, &mut Rng, &mut History) -> Result<bool>;
 
 /// The clients that transfer, increment and watch.
 pub(super) struct Clients {
@@ -34,7 +34,7 @@ pub(super) struct Clients {
 
 struct Writer {
     requests: Requests,
-    draw: Draw,
+    draw: Rng,
     act: Act,
     history: History,
     committed: u64,
@@ -43,8 +43,8 @@ struct Writer {
 impl Clients {
     /// Opens the clients' accounts and `further` ones, and creates `count` writers of each kind.
     pub(super) fn open(urls: &Urls, seed: u64, count: u64, further: &[String]) -> Result<Self> {
-        let mut seeds = Draw(!seed);
-        let mut draw = || Draw(seeds.below(u64::MAX));
+        let mut seeds = Rng::with_seed(!seed);
+        let mut draw = || seeds.fork();
         let mut requests = Requests::new(urls.clone(), draw());
         let keys = bank::keys().chain([counter::KEY.to_owned()]);
         account::open_all(
@@ -123,7 +123,7 @@ impl Writer {
     fn step(&mut self) -> Result<()> {
         let is_committed = (self.act)(&mut self.requests, &mut self.draw, &mut self.history)?;
         self.committed += u64::from(is_committed);
-        thread::sleep(Duration::from_millis(self.draw.below(10)));
+        thread::sleep(Duration::from_millis(self.draw.u64(..10)));
         self.requests.check_understood()
     }
 }

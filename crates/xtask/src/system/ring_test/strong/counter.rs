@@ -3,23 +3,23 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
 
 use super::super::requests::{Reply, Requests};
 use super::NAMESPACE;
 use super::account::{self, Account, Accounts};
 use super::history::History;
-use crate::draw::Draw;
 
 pub(super) const KEY: &str = "account-counter";
 
 /// Tries to increment the counter, and returns whether that succeeded.
 pub(super) fn increment(
     requests: &mut Requests,
-    draw: &mut Draw,
+    draw: &mut Rng,
     history: &mut History,
 ) -> Result<bool> {
     let path = format!("{NAMESPACE}/raw/{KEY}");
-    let replica = ["leader", "follower"][draw.index(2)];
+    let replica = ["leader", "follower"][draw.usize(..2)];
     let began = Instant::now();
     let told = match requests.get(&format!("{path}?read={replica}")) {
         Reply::Done(told) => told,

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::super::nodes::Nodes;
@@ -32,7 +33,6 @@ use super::NAME;
 use super::clients::{Clients, Step};
 use super::redis::Listeners;
 use super::scripts::Scripts;
-use crate::draw::Draw;
 use crate::{binary, process};
 
 use backups::Backups;
@@ -99,7 +99,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         )?;
         nodes.urls().until_whole()?;
         let figures = match part {
-            Part::Pages => pages::compare(&nodes, Draw(seed))?,
+            Part::Pages => pages::compare(&nodes, Rng::with_seed(seed))?,
             Part::Hash | Part::Range => trial(&mut nodes, directory, part, seed, arguments.short)?,
         };
         println!("{:#}", json!({ format!("{part:?}"): figures }));
@@ -127,8 +127,8 @@ fn trial(
 ) -> Result<Value> {
     let (urls, is_hashed) = (nodes.urls().clone(), part == Part::Hash);
     shards::create_namespace(&urls, NAME, if is_hashed { "hash" } else { "range" })?;
-    let mut seeds = Draw(seed);
-    let mut draw = || Draw(seeds.below(u64::MAX));
+    let mut seeds = Rng::with_seed(seed);
+    let mut draw = || seeds.fork();
     let mut clients = Clients::open(&urls, seed, 2, &probe::keys())?;
     let mut probe = Probe::new(&urls, draw());
     let target = directory.join("backups");
@@ -175,7 +175,7 @@ fn trial(
 /// Adds the nodes and runs the rounds of splits. Returns the time of each round.
 fn grow(
     nodes: &mut Nodes,
-    mut draw: Draw,
+    mut draw: Rng,
     has_failed: &dyn Fn() -> bool,
 ) -> Result<Vec<Range<Instant>>> {
     thread::sleep(BASELINE);
@@ -197,10 +197,10 @@ fn grow(
             } else {
                 &victims
             };
-            let victim = &victims[draw.index(victims.len())];
-            thread::sleep(Duration::from_millis(draw.below(100)));
+            let victim = &victims[draw.usize(..victims.len())];
+            thread::sleep(Duration::from_millis(draw.u64(..100)));
             nodes.order(&["kill", victim])?;
-            thread::sleep(Duration::from_millis(draw.below(3000)));
+            thread::sleep(Duration::from_millis(draw.u64(..3000)));
             nodes.order(&["restart", victim])?;
         }
         let shards = 2 << rounds.len();

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use fastrand::Rng;
+use ringwood_testkit::resp::{Connection, Value};
 use ringwood_testkit::wait;
 
 use super::NAME;
-use crate::draw::Draw;
-use crate::server::resp::{Connection, Value};
 use crate::system::ring_test::cluster::Urls;
 use crate::system::ring_test::nodes::PORTS;
 use crate::system::ring_test::requests::Outcome;
@@ -24,11 +24,11 @@ impl Listeners {
     /// Sends a command, and returns its reply if it was applied. Fails on an error that no fault explains.
     pub(super) fn send(
         &self,
-        draw: &mut Draw,
+        draw: &mut Rng,
         command: &[&str],
     ) -> Result<(Outcome, Option<Value>)> {
         let urls = self.0.get();
-        let Ok(mut connection) = connect(&urls[draw.index(urls.len())]) else {
+        let Ok(mut connection) = connect(&urls[draw.usize(..urls.len())]) else {
             return Ok((Outcome::NotApplied, None));
         };
         let outcome = match connection.call(command) {
@@ -46,7 +46,7 @@ impl Listeners {
     /// Reads a list of numbers from a cluster without faults.
     pub(super) fn list(&self, key: &str) -> Result<Vec<usize>> {
         let reply = wait::retry(PATIENCE, PAUSE, || {
-            let (_, reply) = self.send(&mut Draw(0), &["LRANGE", key, "0", "-1"])?;
+            let (_, reply) = self.send(&mut Rng::with_seed(0), &["LRANGE", key, "0", "-1"])?;
             reply.with_context(|| format!("cannot read {key}"))
         })?;
         numbers(&reply)

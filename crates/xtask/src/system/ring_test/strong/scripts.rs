@@ -10,13 +10,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::serializability::{self, Access, Transaction};
 use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use super::clients::Step;
 use super::redis::{Listeners, PATIENCE, numbers};
-use crate::draw::Draw;
 use crate::system::ring_test::requests::Outcome;
 
 const LISTS: [&str; 6] = ["list0", "list1", "list2", "list3", "list4", "list5"];
@@ -57,9 +57,9 @@ impl Scripts {
     }
 
     /// Returns two clients that append in scripts, one that reads, and one that sends `RPUSH`.
-    pub(super) fn clients(&self, mut seeds: Draw) -> Vec<Step<'_>> {
+    pub(super) fn clients(&self, mut seeds: Rng) -> Vec<Step<'_>> {
         let client = |writes| -> Step<'_> {
-            let mut draw = Draw(seeds.below(u64::MAX));
+            let mut draw = seeds.fork();
             Box::new(move || self.call(&mut draw, writes).map(drop))
         };
         [2, 2, 0, 1].map(client).into()
@@ -68,7 +68,7 @@ impl Scripts {
     /// Checks that the calls are atomic and strictly serializable, and returns the numbers of scripts.
     pub(super) fn check(&self) -> Result<Value> {
         wait::until(PATIENCE, PAUSE, "a script commits", || {
-            Ok(self.call(&mut Draw(0), 2)? == Outcome::Applied)
+            Ok(self.call(&mut Rng::with_seed(0), 2)? == Outcome::Applied)
         })?;
         let (mut latest, mut written) = (BTreeMap::new(), BTreeMap::<usize, Vec<_>>::new());
         for key in LISTS {
@@ -102,9 +102,9 @@ impl Scripts {
         Ok(json!({ "applied": applied, "refused": refused, "unknown": unknown }))
     }
 
-    fn call(&self, draw: &mut Draw, writes: usize) -> Result<Outcome> {
+    fn call(&self, draw: &mut Rng, writes: usize) -> Result<Outcome> {
         let (id, mut others) = (self.next_id.fetch_add(1, Relaxed), LISTS.to_vec());
-        let [a, b, c] = [(); 3].map(|()| others.swap_remove(draw.index(others.len())));
+        let [a, b, c] = [(); 3].map(|()| others.swap_remove(draw.usize(..others.len())));
         let number = id.to_string();
         let (lists, command) = match writes {
             0 => (vec![a, b, c], vec!["EVAL_RO", READ, "1", a, b, c]),

@@ -5,13 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::Value;
 
 use super::super::cluster::{PATIENCE, POLL, Urls};
 use super::super::requests::Requests;
 use super::NAMESPACE;
 use super::account::{self, Account, Accounts};
-use crate::draw::Draw;
 use crate::http;
 
 /// How long the watcher stays with one node.
@@ -19,7 +19,7 @@ const CONNECTION_TIME: Duration = Duration::from_secs(4);
 
 pub(super) struct Watcher {
     urls: Urls,
-    draw: Draw,
+    draw: Rng,
     /// The state of all keys at `cursor`.
     accounts: Accounts,
     cursor: String,
@@ -28,7 +28,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// Reads the state from which the watch starts.
-    pub(super) fn start(requests: &mut Requests, urls: Urls, draw: Draw) -> Result<Self> {
+    pub(super) fn start(requests: &mut Requests, urls: Urls, draw: Rng) -> Result<Self> {
         let (accounts, cursor) = account::scan(requests, NAMESPACE)?;
         Ok(Self {
             urls,
@@ -43,7 +43,7 @@ impl Watcher {
     pub(super) fn follow(&mut self, is_done: impl Fn(&Accounts) -> bool) -> Result<()> {
         while !is_done(&self.accounts) {
             let urls = self.urls.get();
-            let url = &urls[self.draw.index(urls.len())];
+            let url = &urls[self.draw.usize(..urls.len())];
             let request = http::agent().get(format!("{url}{NAMESPACE}/watch?encoding=utf8"));
             let request = request
                 .query("prefix", account::PREFIX)

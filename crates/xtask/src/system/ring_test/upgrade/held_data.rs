@@ -8,11 +8,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::resp::Connection;
 use ringwood_testkit::wait;
 
 use super::super::cluster::{PATIENCE, POLL};
 use crate::process;
-use crate::server::resp::Connection;
 
 const LIBRARY: &str = "#!lua name=held\nredis.register_function('f', function() return 'kept' end)";
 

@@ -9,12 +9,12 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use super::super::history::History;
 use super::super::{NAME, NAMESPACE, account, bank};
-use crate::draw::Draw;
 use crate::http;
 use crate::system::ring_test::cluster::{PATIENCE, POLL, Urls};
 use crate::system::ring_test::requests::Requests;
@@ -65,7 +65,7 @@ impl Backups {
                 .position(|(_, time)| time.end > round.start)
         };
         let chosen = BTreeSet::from_iter(rounds.iter().filter_map(during).chain([last]));
-        let mut requests = Requests::new(self.urls.clone(), Draw(0));
+        let mut requests = Requests::new(self.urls.clone(), Rng::with_seed(0));
         let (latest, _) = account::scan(&mut requests, NAMESPACE)?;
         for &index in &chosen {
             let ((id, time), name) = (&self.taken[index], format!("restored-{index}"));

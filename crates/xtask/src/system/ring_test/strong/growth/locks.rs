@@ -8,12 +8,12 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::super::NAMESPACE;
 use super::super::account::until_done;
 use super::super::clients::Step;
-use crate::draw::Draw;
 use crate::system::ring_test::cluster::Urls;
 use crate::system::ring_test::requests::Requests;
 
@@ -29,7 +29,7 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    pub(super) fn contender(&self, urls: &Urls, draw: Draw) -> Step<'_> {
+    pub(super) fn contender(&self, urls: &Urls, draw: Rng) -> Step<'_> {
         let mut requests = Requests::new(urls.clone(), draw);
         Box::new(move || self.take_turn(&mut requests))
     }

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use ringwood_testkit::usage;
 use serde_json::{Value, json};
 
 use super::super::account::until_done;
 use super::shards::{self, Round};
-use crate::draw::Draw;
 use crate::system::ring_test::nodes::Nodes;
 use crate::system::ring_test::requests::Requests;
 
@@ -24,8 +24,8 @@ const PAGE_LEN: usize = 100;
 const TURNS: u32 = 5;
 const PAGES_PER_TURN: u32 = 500;
 
-pub(super) fn compare(nodes: &Nodes, mut draw: Draw) -> Result<Value> {
-    let mut requests = Requests::new(nodes.urls().clone(), Draw(draw.below(u64::MAX)));
+pub(super) fn compare(nodes: &Nodes, mut draw: Rng) -> Result<Value> {
+    let mut requests = Requests::new(nodes.urls().clone(), draw.fork());
     for (name, rounds) in NAMESPACES {
         shards::create_namespace(nodes.urls(), name, "range")?;
         fill(&mut requests, name)?;
@@ -42,7 +42,7 @@ pub(super) fn compare(nodes: &Nodes, mut draw: Draw) -> Result<Value> {
         for ((name, _), time) in NAMESPACES.iter().zip(&mut times) {
             let before = cpu()?;
             for _ in 0..PAGES_PER_TURN {
-                read_page(&mut requests, name, draw.index(KEYS - PAGE_LEN))?;
+                read_page(&mut requests, name, draw.usize(..KEYS - PAGE_LEN))?;
             }
             *time += cpu()? - before;
         }

@@ -8,12 +8,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 use serde_json::json;
 
 use super::super::account::{self, Account, OPENING_BALANCE};
 use super::super::history::History;
 use super::super::{NAMESPACE, bank};
-use crate::draw::Draw;
 use crate::system::ring_test::cluster::Urls;
 use crate::system::ring_test::requests::{Reply, Requests};
 
@@ -23,7 +23,7 @@ const REPLAY_WITHIN: Duration = Duration::from_secs(120);
 
 pub(super) struct Probe {
     requests: Requests,
-    draw: Draw,
+    draw: Rng,
     accounts: Vec<(String, Account)>,
     writes: Vec<Write>,
     pub(super) history: History,
@@ -45,13 +45,13 @@ pub(super) fn keys() -> Vec<String> {
 }
 
 impl Probe {
-    pub(super) fn new(urls: &Urls, mut draw: Draw) -> Self {
+    pub(super) fn new(urls: &Urls, mut draw: Rng) -> Self {
         let opened = Account {
             writes: 0,
             balance: OPENING_BALANCE,
         };
         Self {
-            requests: Requests::new(urls.clone(), Draw(draw.below(u64::MAX))),
+            requests: Requests::new(urls.clone(), draw.fork()),
             draw,
             accounts: keys().into_iter().map(|key| (key, opened)).collect(),
             writes: Vec::new(),
@@ -62,7 +62,7 @@ impl Probe {
 
     pub(super) fn step(&mut self) -> Result<()> {
         self.write()?;
-        if self.draw.below(10) == 0 {
+        if self.draw.u64(..10) == 0 {
             self.replay()?;
         }
         thread::sleep(Duration::from_millis(1));
@@ -80,7 +80,7 @@ impl Probe {
     }
 
     fn write(&mut self) -> Result<()> {
-        let index = self.draw.index(self.accounts.len());
+        let index = self.draw.usize(..self.accounts.len());
         let (key, account) = &mut self.accounts[index];
         *account = account.plus(0);
         let request = json!({ "then": [account.put(key)] }).to_string();
@@ -101,7 +101,7 @@ impl Probe {
 
     /// Repeats a write. An ancestor of the key's present shard has usually applied it.
     fn replay(&mut self) -> Result<()> {
-        let write = &self.writes[self.draw.index(self.writes.len())];
+        let write = &self.writes[self.draw.usize(..self.writes.len())];
         if write.time.start.elapsed() < REPLAY_WITHIN
             && let Reply::Done(told) =
                 send(&mut self.requests, &write.idempotency_key, &write.request)

@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use fastrand::Rng;
 
 use super::super::clients::Step;
 use super::super::redis::Listeners;
-use crate::draw::Draw;
 use crate::system::ring_test::requests::Outcome;
 
 const PAUSE: Duration = Duration::from_millis(40);
@@ -30,7 +30,7 @@ impl Queue {
         }
     }
 
-    pub(super) fn producer(&self, mut draw: Draw) -> Step<'_> {
+    pub(super) fn producer(&self, mut draw: Rng) -> Step<'_> {
         Box::new(move || {
             let job = self.pushes().len().to_string();
             let (outcome, _) = self
@@ -42,7 +42,7 @@ impl Queue {
         })
     }
 
-    pub(super) fn consumer(&self, mut draw: Draw) -> Step<'_> {
+    pub(super) fn consumer(&self, mut draw: Rng) -> Step<'_> {
         let command = ["BLMOVE", "waiting", "done", "LEFT", "RIGHT", "1"];
         Box::new(move || self.listeners.send(&mut draw, &command).map(drop))
     }

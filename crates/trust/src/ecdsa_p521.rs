@@ -14,8 +14,6 @@ use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id,
 };
 
-use super::certificate::provider;
-
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
 /// In TLS 1.2, a scheme fixes only the hash, and not the curve in its name.
@@ -41,7 +39,8 @@ struct P521(AlgorithmIdentifier, &'static digest::Algorithm);
 #[must_use]
 pub fn algorithms_with_p521() -> WebPkiSupportedAlgorithms {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-        let usual = provider().signature_verification_algorithms;
+        #[allow(deprecated)] // The other crates use `ring` too.
+        let usual = rustls::crypto::ring::default_provider().signature_verification_algorithms;
         let mut all = usual.all.to_vec();
         let mut mapping = usual.mapping.to_vec();
         for (scheme, algorithm) in &SCHEMES {

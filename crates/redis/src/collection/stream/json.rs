@@ -1,13 +1,14 @@
 //! Converts the records of a stream to the elements of `/collections`, and back.
 
 use bytes::Bytes;
-use ringwood_api::error::Code;
 use ringwood_api::json::{Element, StreamRecord, StreamRecordType as Type};
-use ringwood_redis::collection::stream::{
-    Consumer, Entry, Group, Pending, Record, State, StreamId,
-};
 
-use crate::error::ServiceError;
+use super::{Consumer, Entry, Group, Pending, Record, State, StreamId};
+
+/// An element that is not a valid record of a stream.
+#[derive(Debug, thiserror::Error)]
+#[error("an element of the stream {0}")]
+pub struct InvalidRecord(String);
 
 /// Returns the JSON form of `record`. `text` encodes a name or a field.
 ///
@@ -58,8 +59,8 @@ pub fn record_to_json<E>(
 /// Reverses [`record_to_json`]. `bytes` decodes a name or a field. The id `*` of an entry becomes zero.
 ///
 /// # Errors
-/// `PARAMETER_INVALID` if the element is not a valid record, or the first error of `bytes`.
-pub fn record_from_json<E: From<ServiceError>>(
+/// [`InvalidRecord`] if the element is not a valid record, or the first error of `bytes`.
+pub fn record_from_json<E: From<InvalidRecord>>(
     element: Element,
     bytes: impl Fn(String) -> Result<Bytes, E>,
 ) -> Result<Record, E> {
@@ -109,18 +110,15 @@ pub fn record_from_json<E: From<ServiceError>>(
     Ok(record)
 }
 
-fn required<T>(property: Option<T>, name: &str) -> Result<T, ServiceError> {
+fn required<T>(property: Option<T>, name: &str) -> Result<T, InvalidRecord> {
     property.ok_or_else(|| invalid(&format!("lacks `{name}`")))
 }
 
-fn id(text: &str) -> Result<StreamId, ServiceError> {
+fn id(text: &str) -> Result<StreamId, InvalidRecord> {
     let parsed = StreamId::parse(text.as_bytes(), 0);
     parsed.ok_or_else(|| invalid("has an invalid id; an id looks like 1700000000000-0"))
 }
 
-fn invalid(problem: &str) -> ServiceError {
-    ServiceError::new(
-        Code::ParameterInvalid,
-        format!("an element of the stream {problem}"),
-    )
+fn invalid(problem: &str) -> InvalidRecord {
+    InvalidRecord(problem.to_owned())
 }
