@@ -26,6 +26,7 @@ use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::target::{Target, TargetUrl};
 use super::{BackupRuntime, client_writes, open_target, report, space};
+use crate::describe::backup::CANNOT_CONTINUE;
 
 /// How often a node checks whether it leads a job.
 const TICK: Duration = Duration::from_secs(1);
@@ -114,11 +115,6 @@ fn pause_for_old_tasks(ledger: &Ledger, job: &Job, is_taken_over: bool, now: u64
     };
     (2 * LEASE).saturating_sub(Duration::from_millis(since))
 }
-
-/// The cause with which a stored job ends if it [loads visible namespaces](Job::loads_visible_namespaces).
-const CANNOT_CONTINUE: &str = "an earlier release began this restore without hidden namespaces, and this \
-                               release cannot continue it. The namespaces may lack keys; restore the \
-                               backup again with `--overwrite`";
 
 /// The current phase of the running job.
 struct PhaseRunner<'a> {

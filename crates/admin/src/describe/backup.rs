@@ -10,6 +10,8 @@ use ringwood_api::json::{JobReply, LastBackup, PointStatus};
 
 /// The start of the error of a restore that the write of a client has stopped.
 pub(crate) const CLIENT_WROTE: &str = "a client has written to namespace";
+/// The error of a stored restore that writes into visible namespaces.
+pub(crate) const CANNOT_CONTINUE: &str = "an earlier release began this restore without hidden namespaces, and this release cannot continue it";
 
 /// The words before the reason why a backup or a point did not read only the changes.
 pub const SCANNED: &str = "had to scan";
@@ -173,6 +175,9 @@ fn remains(job: &JobReply) -> String {
              damaged data again."
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
+        ("restore", _) if job.error.as_deref() == Some(CANNOT_CONTINUE) => {
+            format!("The namespaces may lack keys. Restore again with `--id {id} --overwrite`.")
+        }
         ("restore", _) if job.staged && job.unfinished => format!(
             "Nothing was changed for clients. If the namespaces are still empty, run the same command \
              with `--id {id} --resume` and without --overwrite. If the backup is damaged, restore an \
@@ -253,6 +258,11 @@ mod tests {
             let text = consequence(&failed(kind, phase));
             assert!(text.contains(expected), "{kind} in {phase}: {text}");
         }
+        let of_earlier_release = JobReply {
+            error: Some(CANNOT_CONTINUE.to_owned()),
+            ..failed("restore", "load")
+        };
+        assert!(consequence(&of_earlier_release).contains("`--id ID --overwrite`"));
         let resumed = JobReply {
             resumed: true,
             ..failed("restore", "prepare")

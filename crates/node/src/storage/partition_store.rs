@@ -174,6 +174,11 @@ impl PartitionStore {
         self.allocator.last_logged_dot(partition)
     }
 
+    /// See [`VersionAllocator::skipped_dots`].
+    pub(crate) fn skipped_dots(&self, partition: PartitionId) -> ringwood_types::DotSet {
+        self.allocator.skipped_dots(partition)
+    }
+
     /// Starts to use the dot journal. The store must have a node format that includes it.
     pub(crate) fn enable_journal(&self) {
         self.allocator.enable_journal();
