@@ -19,7 +19,7 @@
 //! # Format
 //! ```text
 //! TermRequest   namespace id | term
-//! TermReport    is closed | list of (partition, seen-clock)
+//! TermReport    is closed | list of (partition, seen-clock) | list of (partition, skipped dots)
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,10 +50,16 @@ pub struct TermReport {
     pub is_closed: bool,
     /// The durable seen-clock of each replica of the node, in the order of the partitions.
     pub clocks: Vec<(PartitionId, DotSet)>,
+    /// The dots that the node has skipped at its start. They name no write, and only a repair spreads them.
+    pub skipped: Vec<(PartitionId, DotSet)>,
 }
 
 encoded_fields!(TermRequest { namespace, term });
-encoded_fields!(TermReport { is_closed, clocks });
+encoded_fields!(TermReport {
+    is_closed,
+    clocks,
+    skipped
+});
 
 impl RpcRequest for TermRequest {
     type Answer = TermReport;
@@ -100,7 +106,7 @@ impl Node {
             shared.store.await_writes()?;
             return Ok(TermReport {
                 is_closed: shared.is_standalone() && !has_intents,
-                clocks: Vec::new(),
+                ..TermReport::default()
             });
         };
         let partitions = Vec::from_iter(view.ring().partitions().iter());
@@ -108,6 +114,9 @@ impl Node {
             .iter()
             .map(|&one| view.replicas(one).epoch())
             .max();
+        let me = self.identity().node;
+        let mut readable = partitions.clone();
+        readable.retain(|&one| view.replicas(one).is_reader(me));
         let request = StatusRequest {
             partitions,
             disk: 0,
@@ -115,11 +124,20 @@ impl Node {
         let status = self.streaming().status(&request)?;
         // A hint, or the data of a former replica, may be the only copy that is left of a write.
         let has_handed_over = Some(status.hint_free_epoch) >= last_move;
-        let clocks = status.statuses.into_iter();
-        Ok(TermReport {
-            is_closed: has_handed_over && !has_intents,
-            clocks: clocks.map(|one| (one.partition, one.seen)).collect(),
-        })
+        let mut report = TermReport::default();
+        for replica in status.statuses {
+            // After a rollback of the disk, the earlier incarnation may have used the skipped dots.
+            let skipped = shared.store.skipped_dots(replica.partition);
+            let skipped = skipped.of(replica.attestation.incarnation);
+            if !skipped.is_empty() {
+                report.skipped.push((replica.partition, skipped));
+            }
+            report.clocks.push((replica.partition, replica.seen));
+        }
+        // A replica in quarantine reports no clock, so its writes are unknown.
+        let has_all_clocks = readable.iter().all(|&one| report.clock(one).is_some());
+        report.is_closed = has_handed_over && has_all_clocks && !has_intents;
+        Ok(report)
     }
 }
 
@@ -152,6 +170,10 @@ impl ReplicaFence {
             self.confirmed.clear();
             return;
         }
+        let mut skipped = BTreeMap::<PartitionId, DotSet>::new();
+        for (partition, dots) in reports.values().flat_map(|report| &report.skipped) {
+            skipped.entry(*partition).or_default().merge(dots);
+        }
         for (&node, report) in reports {
             // A node that restarts has no view, and reports no clocks.
             if !report.is_closed && !self.awaited.contains_key(&node) {
@@ -160,13 +182,12 @@ impl ReplicaFence {
             let awaited = self.awaited.entry(node).or_insert_with(|| report.clone());
             let has_spread = awaited.clocks.iter().all(|(partition, dots)| {
                 // The clocks forget an incarnation once all replicas have its versions.
-                let remaining = report.clock(*partition).map(|seen| seen.intersection(dots));
-                is_in_quorums(
-                    view,
-                    reports,
-                    *partition,
-                    remaining.as_ref().unwrap_or(dots),
-                )
+                let seen = report.clock(*partition).unwrap_or(dots);
+                let mut remaining = seen.intersection(dots);
+                if let Some(skipped) = skipped.get(partition) {
+                    remaining = remaining.difference(skipped);
+                }
+                is_in_quorums(view, reports, *partition, &remaining)
             });
             if has_spread {
                 self.confirmed.insert(node);

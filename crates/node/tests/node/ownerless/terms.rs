@@ -58,6 +58,8 @@ fn fence_2_names_each_node_that_may_hold_a_write_which_quorums_lack() {
         .cluster
         .repair(2, outage.cluster.partition_of(b"one"));
     assert_eq!(unconfirmed(&outage), [0; 0]);
+    outage.cluster.crash(1, CrashMode::LoseAll);
+    assert_eq!(unconfirmed(&outage), [0; 0], "the dots that a start skips");
     outage.down = &[4];
     assert_eq!(unconfirmed(&outage), [4], "a silent node may hold intents");
 }
