@@ -136,7 +136,7 @@ pub struct Mix {
     pub auto_rebalance: bool,
     /// Number of coordinator-only nodes, in addition to `members` and `spares`.
     pub coordinators: usize,
-    /// Whether replica requests travel in batches, except to node 1, which acts as an old peer.
+    /// Whether replica requests travel in batches, except to node 1, which refuses them.
     pub streams: bool,
     /// Whether all requests for keys go through the node, which coalesces concurrent reads.
     pub coalesces: bool,

@@ -81,8 +81,8 @@ pub use state::story::Story;
 /// The default namespace, which uses last-write-wins.
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
 
-/// The member that acts as a node of the previous release. It accepts no batches, and reports its
-/// protocol version only once the faults have begun.
+/// The member that acts as a node of the previous release. It reports its protocol version only once
+/// the faults have begun. It also refuses batches, so that their requests are sent again singly.
 const OLD_PEER: usize = 1;
 
 /// The timeout of a request to a replica.
