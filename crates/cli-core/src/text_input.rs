@@ -173,7 +173,8 @@ impl<'a> TextReader<'a> {
             && let Some(at) = memchr::memchr2(0, b'\n', text)
             && text[at] == 0
         {
-            (self.start, self.valid, self.is_at_error) = (at, at, true);
+            self.valid = at;
+            self.is_at_error = true;
             return Ok(true);
         }
         self.line += newlines(text);
@@ -284,10 +285,10 @@ mod tests {
             (b"\xff\xfea\0\n\0\0\xd8b\0", "a\n", "line 2 has a damaged"),
             (b"\xff\xfea\0b", "a", "line 1 has a damaged"),
             (b"\xff\xfe\0\0a\0\0\0", "", "UTF-32"),
-            (b"k\0,\0v\0\n\0", "", "UTF-16 without a byte order mark"),
+            (b"k\0,\0v\0\n\0", "k", "UTF-16 without a byte order mark"),
             (b"\0k\0,\0v\0\n", "", "UTF-16 without a byte order mark"),
             // The first character is U+4E2D, whose two bytes are ASCII.
-            (b"-N,\0v\0\n\0", "", "UTF-16 without a byte order mark"),
+            (b"-N,\0v\0\n\0", "-N,", "UTF-16 without a byte order mark"),
             (b"\x1f\x8b\x08\0", "", "compressed"),
             (b"PK\x03\x04", "", "ZIP"),
         ] {

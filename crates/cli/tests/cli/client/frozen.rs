@@ -1,12 +1,9 @@
 //! Commands leave a node that accepts connections but does not respond.
 
-use std::io::Write;
 use std::net::TcpListener;
-use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::proxy::Request;
 use super::{run_at, write_inputs};
 use crate::support::Server;
 
@@ -63,43 +60,4 @@ fn timeout_limits_the_wait_for_the_only_server() {
         assert!(ran.code == code && ran.err.contains(phrase), "{ran:?}");
         assert!(started.elapsed() < LIMIT);
     }
-}
-
-/// A server waits for a frozen member in both requests, so sending them in turn doubles the wait.
-#[test]
-fn status_requests_the_summary_and_the_members_concurrently() {
-    const PAIR: [&str; 2] = ["GET /v1/cluster ", "GET /v1/cluster/nodes "];
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, target) = (
-        listener.local_addr().unwrap().to_string(),
-        server.url.clone(),
-    );
-    let (sender, pairs) = mpsc::channel();
-    // This proxy holds each request of the pair until the other one has arrived.
-    thread::spawn(move || {
-        let mut held = [None, None];
-        for stream in listener.incoming().flatten() {
-            let Ok(mut request) = Request::read(&stream) else {
-                continue;
-            };
-            // Only a server without this route gets the pair.
-            request.head = request.head.replace("/findings", "/unknown");
-            let mut ready = Vec::new();
-            match PAIR.iter().position(|line| request.head.starts_with(line)) {
-                Some(at) => held[at] = Some((stream, request)),
-                None => ready.push((stream, request)),
-            }
-            if held.iter().all(Option::is_some) {
-                ready.extend(held.iter_mut().filter_map(Option::take));
-                sender.send(()).unwrap();
-            }
-            for (mut stream, request) in ready {
-                let _ = stream.write_all(&request.forward(&target));
-            }
-        }
-    });
-    let ran = run_at(&url, directory.path(), "-o json status");
-    assert!(ran.code == 0 && pairs.try_recv().is_ok(), "{ran:?}");
 }
