@@ -12,6 +12,7 @@ use crate::cluster::{ClusterControl, ClusterView, LatestPlan, Stopping, SyncProb
 use crate::encryption::{Encryption, follow_key_file};
 use crate::findings::{Findings, answer_peers};
 use crate::maintenance::{Maintenance, MaintenanceSlot};
+use crate::mode_change::ModeChanges;
 use crate::operations::Guarded;
 use crate::protections::Waivers;
 use crate::status::{Status, observe_events};
@@ -126,6 +127,16 @@ impl Admin {
     #[must_use]
     pub fn backups(&self) -> Guarded<'_, Backups<'_>> {
         Guarded::new(&self.gate, Backups::new(&self.backups))
+    }
+
+    /// Returns the operations that change the mode of a namespace.
+    #[must_use]
+    pub fn mode_changes(&self) -> Guarded<'_, ModeChanges<'_>> {
+        let changes = ModeChanges {
+            backend: &self.backend,
+            backups: &self.backups,
+        };
+        Guarded::new(&self.gate, changes)
     }
 
     /// Returns the operation that lists the conditions that need an operator.

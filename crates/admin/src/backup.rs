@@ -76,6 +76,11 @@ impl BackupRuntime {
         }
     }
 
+    /// Checks that the healthy nodes have room for `bytes` of further data. `advice` ends the error.
+    pub(crate) async fn check_space(&self, bytes: u64, advice: &str) -> Result<()> {
+        space::ask(members::Members(self), bytes, advice).await
+    }
+
     /// Leads jobs and serves the requests of other leaders until the future is dropped.
     pub(crate) async fn run(&self) {
         tokio::join!(

@@ -12,6 +12,7 @@
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
 //! | [`Findings`](findings::Findings) | List the conditions that need an operator |
 //! | [`Maintenance`] | Verify and compact this node's store, and take a checkpoint |
+//! | [`ModeChanges`] | Create the copy that gives a namespace another mode, and swap the two |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |
 //! | [`Backups`](backup::Backups) | Back up and restore the cluster |
 
@@ -23,8 +24,10 @@ mod diagnostics;
 mod encryption;
 pub mod findings;
 mod maintenance;
+mod mode_change;
 mod operations;
 mod protections;
+mod standbys;
 mod status;
 mod tokens;
 
@@ -32,6 +35,7 @@ pub use admin::Admin;
 pub use cluster::{ClusterControl, ClusterView, Stopping};
 pub use encryption::Encryption;
 pub use maintenance::{Maintenance, damage, verify_reply};
+pub use mode_change::ModeChanges;
 pub use operations::{Guarded, Pending};
 pub use protections::Waivers;
 pub use status::Status;

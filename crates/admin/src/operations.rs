@@ -28,6 +28,7 @@ macro_rules! guarded {
 
 mod backups;
 mod cluster;
+mod mode_changes;
 mod node;
 mod tokens;
 

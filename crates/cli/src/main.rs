@@ -126,7 +126,7 @@ command_table! { |target, output|
         "init" Init(commands::init::Init).run(output), is_shell_only;
     }
     "Namespaces and data" {
-        "namespace" Namespace(namespaces::Namespace, subcommand).run(&target.client()?, output);
+        "namespace" Namespace(namespaces::Namespace, subcommand).run(target, output);
         "import" Import(import_export::Import, subcommand).run(&target.client()?, output),
             has_sloppy_writes;
         "export" Export(import_export::Export, subcommand).run(&target.client()?, output), takes_keys;

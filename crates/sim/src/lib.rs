@@ -52,7 +52,7 @@ pub use checks::Violation;
 pub use mix::PointsMix;
 pub use mix::{
     Aim, DamageMix, LeaderFault, MergeMix, Mix, PartialFault, PastMix, ProgressMix, RegionLoss,
-    RegionMix, SealFault, SplitMix, StrongMix,
+    RegionMix, SealFault, SplitMix, StrongMix, SwitchMix,
 };
 pub use queue::SECOND;
 pub use report::Report;

@@ -102,6 +102,10 @@ struct Arguments {
     /// Also copy the eventual namespaces from their changes, and check the copies.
     #[arg(long, conflicts_with_all = ["strong", "progress", "long_leases", "large", "expiring_counters"])]
     feed: bool,
+    /// Run planned switches or, with an even seed, changes of mode instead. This changes the defaults to at most
+    /// four nodes and 25 seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "progress", "long_leases", "large", "regions", "recover", "ownerless_siblings", "expiring_counters", "damage", "limited_disks", "feed", "tokens", "trash"])]
+    switches: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -177,6 +181,9 @@ impl Arguments {
         }
         if self.feed {
             mix = mix.with_feed();
+        }
+        if self.switches {
+            mix = mix.with_switches();
         }
         mix.cold_data = self.cold_data;
         mix.notices_pauses = self.notices_pauses;

@@ -50,6 +50,12 @@ pub enum Plant {
     ChunkNotSynced,
     /// A resumed lookup that needs a further block continues in the next table.
     MissingBlockSkipped,
+    /// A switch drains the feed of its source without a fence.
+    SourceNotFenced,
+    /// A switch omits the changes since its last catch-up.
+    FeedNotDrained,
+    /// A switch promotes the standby while the source is only stopped.
+    SourceNotDemoted,
     /// A bug in the node's replica code.
     Node(NodePlant),
     /// A bug in a coordinator.

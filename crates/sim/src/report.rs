@@ -121,6 +121,10 @@ pub struct Report {
     pub duplicate_siblings: u64,
     /// Proposals to force a new generation of a group that had lost its majority.
     pub forced: u64,
+    /// Planned switches and changes of mode that a command has completed.
+    pub takeovers: u64,
+    /// The acknowledged writes of a run with switches.
+    pub switched_writes: u64,
     /// Changes that consumers have received.
     pub changes_read: u64,
     /// Rounds over all partitions that consumers have completed.

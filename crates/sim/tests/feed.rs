@@ -1,4 +1,5 @@
-//! Simulation runs in which consumers copy the eventual namespaces from their changes (invariant 50).
+//! Simulation runs in which consumers copy the eventual namespaces from their changes (invariant 50), and in which
+//! such a copy takes over (invariant 51).
 
 mod budget;
 
@@ -41,4 +42,14 @@ fn copies_get_ownerless_writes() {
     assert_copies_are_right("FEED_VARIANT", |seed| {
         Mix::draw(seed).with_ownerless_siblings()
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn switches_and_changes_of_mode_lose_no_write() {
+    for seed in 0..budget::seeds("SWITCH") {
+        let result = World::new(Mix::draw(seed).with_switches()).live();
+        let report = result.unwrap_or_else(|violation| panic!("{violation}"));
+        assert!(report.takeovers > 0 && report.switched_writes > 0);
+    }
 }

@@ -42,6 +42,17 @@ fn bugs_in_replication_and_expiry_are_detected() {
 
 #[test]
 #[ignore = "slow"]
+fn bugs_in_switches_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Plant::SourceNotFenced, &[51], 60, 0),
+        (Plant::FeedNotDrained, &[51], 20, 0),
+        (Plant::SourceNotDemoted, &[51], 20, 1),
+    ];
+    assert_detected(identity, cases);
+}
+
+#[test]
+#[ignore = "slow"]
 fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
@@ -287,6 +298,7 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::DeadLeaseAcquires, &[34], 30, 0),
         (Strong::ProgressBeforeEvents, &[33], 30, 0),
         (Strong::ResumeGoesBackwards, &[33], 30, 0),
+        (Strong::PresentIgnoresPrepared, &[33], 30, 0),
         (Strong::EventLostAtFloor, &[33], 30, 0),
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
         (Strong::ElementsSurviveHead, &[30], 30, 0),

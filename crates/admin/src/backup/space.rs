@@ -17,6 +17,8 @@ use super::members::Members;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RESTORE_ADVICE: &str = "Add space, restore one namespace at a time with `-n`, or pass `--in-place`, which \
+                              deletes the current data first";
 
 /// Checks that the healthy nodes have room for the namespaces of `restore`.
 pub(super) async fn check(
@@ -35,6 +37,7 @@ pub(super) async fn check(
     ask(
         members,
         compressed.min(wanted).try_into().unwrap_or(u64::MAX),
+        RESTORE_ADVICE,
     )
     .await
 }
@@ -43,13 +46,14 @@ pub(super) async fn check(
 pub(super) async fn exhausted(members: Members<'_>) -> ServiceError {
     loop {
         sleep(CHECK_INTERVAL).await;
-        if let Err(error) = ask(members, 0).await {
+        if let Err(error) = ask(members, 0, RESTORE_ADVICE).await {
             return error;
         }
     }
 }
 
-async fn ask(members: Members<'_>, bytes: u64) -> Result<()> {
+/// Asks each healthy node whether it has room for its share of `bytes`.
+pub(super) async fn ask(members: Members<'_>, bytes: u64, advice: &str) -> Result<()> {
     let checks = members.healthy().await.into_iter().map(|node| async move {
         (
             node,
@@ -60,11 +64,7 @@ async fn ask(members: Members<'_>, bytes: u64) -> Result<()> {
     });
     for (node, report) in join_all(checks).await {
         if let Ok(Report::Failed { cause, .. }) = report {
-            let detail = format!(
-                "{}. Add space, restore one namespace at a time with `-n`, or pass `--in-place`, which \
-                 deletes the current data first",
-                members.attribute(node, cause)
-            );
+            let detail = format!("{}. {advice}", members.attribute(node, cause));
             return Err(ServiceError::new(Code::DiskFull, detail));
         }
     }

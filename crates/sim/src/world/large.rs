@@ -35,8 +35,10 @@ use crate::strong::Broken;
 use crate::strong::invariant::LIVENESS;
 use checks::check_manifests;
 use clients::Uploads;
+pub(super) use port::Port;
 use sessions::Sessions;
-use tasks::{TaskId, Tasks, later};
+pub(super) use tasks::TaskId;
+use tasks::{Tasks, later};
 
 /// The number of the invariant that these modules check.
 const INVARIANT: u8 = 36;

@@ -16,6 +16,7 @@ const BUDGETS: &[(&str, u64, u64)] = &[
     ("DAMAGE", 4, 4),
     ("FEED", 4, 8),
     ("FEED_VARIANT", 1, 2),
+    ("SWITCH", 3, 4),
     ("BOOTSTRAP", 2000, 2000),
 ];
 

@@ -123,10 +123,10 @@ impl Catalog {
                 .get(&one.name)
                 .filter(|former| former.id != one.id)
             {
-                // Unless a restore has passed the name on, its former owner was dropped.
+                // Unless a restore or a change of mode has passed the name on, its former owner was dropped.
                 let kept = committed.iter().find(|other| other.id == former.id);
                 let is_restored = match names.with_id(one.id) {
-                    Some(known) => known.name == staged_name(&one.name),
+                    Some(known) => known.name == staged_name(&one.name) || !known.is_hidden(),
                     None => kept.is_some_and(|kept| {
                         kept.name == replaced_name(&one.name) || is_overwritten(&kept.name)
                     }),
@@ -164,6 +164,10 @@ impl Catalog {
                 // A restore can keep a replaced namespace under a new name.
                 if !one.is_hidden() {
                     one.status.set_replaced(false);
+                }
+                // ORDER: a swap closes the handles of its source, whose requests must get a retryable error.
+                if is_in_trash(&one.name) && replaced.contains(&one.id) {
+                    one.status.set_replaced(true);
                 }
                 // ORDER: a request that the new catalog ends finds its handle closed.
                 one.close_earlier_handles();

@@ -20,13 +20,14 @@ use super::LargeValues;
 use super::tasks::{Call, Responder, Scope, TaskId, finish_call, send_action};
 use crate::history::OpId;
 use crate::queue::{Moment, SECOND};
+use crate::world::requester::FIRST_LARGE_REQUEST;
 use crate::world::state::Sim;
 
 /// The time limit of a probe and of a strong request.
 const TIMEOUT: Moment = SECOND;
 
 /// One task's access to its node and to the simulator.
-pub(super) struct Port {
+pub(crate) struct Port {
     task: TaskId,
     member: usize,
     node: Node,
@@ -37,7 +38,7 @@ pub(super) struct Port {
 
 impl LargeValues {
     /// Starts a task on a running member.
-    pub(super) fn spawn_large(
+    pub(crate) fn spawn_large(
         &mut self,
         sim: &mut Sim,
         member: usize,
@@ -78,8 +79,37 @@ impl Port {
         }
     }
 
+    /// Returns the index of the task's member.
+    pub(crate) const fn member(&self) -> usize {
+        self.member
+    }
+
+    /// Runs `work` on the node `to`. Returns `None` if no response arrives in time.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        to: NodeId,
+        work: impl FnOnce(&Node) -> T + Send + 'static,
+    ) -> Option<T> {
+        let start = move |cx: &mut Scope<'_>, responder: Responder<_>| {
+            finish_call(cx.sim, TIMEOUT, responder.clone(), None);
+            let from = responder.member;
+            let Some(at) = cx.sim.nodes.address(from, to) else {
+                return;
+            };
+            send_action(cx.sim, from, at, move |cx| {
+                if let Some(node) = cx.sim.node(at).filter(|node| node.identity().node == to) {
+                    let response = Some(work(&node));
+                    send_action(cx.sim, at, from, move |cx| {
+                        finish_call(cx.sim, 0, responder, response);
+                    });
+                }
+            });
+        };
+        self.call(start).await
+    }
+
     /// Runs `work` in the event loop, and returns its result.
-    pub(super) async fn with<T: Send + 'static>(
+    pub(crate) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Scope<'_>) -> T + Send + 'static,
     ) -> T {
@@ -150,6 +180,8 @@ impl ReclaimIo for Port {
         request: Request,
     ) -> Result<Response, NodeError> {
         let (id, now) = (self.with(|cx| (cx.large.tasks.next_id(), cx.sim.time()))).await;
+        // The driver keeps the highest ids for the subscriptions that its watches share.
+        let id = id - FIRST_LARGE_REQUEST;
         let deadline = now.after(Duration::from_micros(TIMEOUT));
         let prepared = (self.node).prepare_strong(id, namespace, request, None, deadline)?;
         let start = move |cx: &mut Scope<'_>, responder: Responder<_>| {

@@ -1,4 +1,4 @@
-//! The executor for uploads, downloads and reclaimers.
+//! The executor for uploads, downloads and reclaimers, and for the tasks of switches.
 //!
 //! A task belongs to one member. It makes no progress while the member is paused, and is dropped when
 //! the member stops. A task is polled whenever one of its calls ends, so the executor needs no
@@ -27,7 +27,7 @@ use crate::world::{Event, Message};
 
 /// Identifies a task within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct TaskId(u64);
+pub(crate) struct TaskId(u64);
 
 /// Work that runs when its event is due or its message arrives. It runs at most once.
 #[derive(Clone)]
@@ -130,7 +130,7 @@ impl LargeValues {
         id
     }
 
-    pub(super) fn is_task_running(&self, task: Option<TaskId>) -> bool {
+    pub(crate) fn is_task_running(&self, task: Option<TaskId>) -> bool {
         task.is_some_and(|task| self.tasks.running.contains_key(&task))
     }
 

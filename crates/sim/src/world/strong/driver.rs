@@ -85,7 +85,7 @@ impl World {
     fn perform_strong(&mut self, member: usize, lane: usize, effect: Effect) {
         let (sim, control) = (&mut self.sim, &mut self.control);
         match effect {
-            Effect::Reply { id, outcome } if sim.mix.large => {
+            Effect::Reply { id, outcome } if sim.mix.large || sim.mix.switches.is_some() => {
                 self.large.respond_to_large(sim, id, outcome)
             }
             Effect::Reply { id, outcome } if STRONG_BACKUP_IDS.contains(&id) => {

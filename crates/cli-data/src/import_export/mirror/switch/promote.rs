@@ -1,0 +1,317 @@
+//! `namespace promote`, which makes standbys primaries.
+
+use std::time::Duration;
+use std::{io, thread};
+
+use anyhow::{Result, anyhow};
+use clap::Args;
+use ringwood_api::error::Code;
+use ringwood_api::json::{Feeder, Following, NamespaceRole};
+use ringwood_cli_core::client::Client;
+use ringwood_cli_core::outcome::{Outcome as Exit, Restated, UsageError};
+use ringwood_cli_core::ui::confirm;
+use ringwood_cli_core::ui::output::{self, Format};
+use ringwood_cli_core::units::Span;
+use ringwood_client::blocking::Wait;
+use ringwood_switch::{Goal, Outcome, Refusal};
+use serde_json::json;
+
+use super::barrier::{Barrier, OtherFailed};
+use super::host::{COPY_PATIENCE, Host, Report, request};
+use crate::import_export::mirror::{Monitor, Options, POSITION};
+use crate::import_export::term;
+
+/// Creates a client of the cluster that has these addresses.
+pub type Connect<'a> = dyn Fn(&[String]) -> Result<Client> + 'a;
+
+/// The arguments of `namespace promote`, apart from those that reach the source's cluster.
+#[derive(Args, Debug)]
+#[group(skip)]
+pub struct Promote {
+    /// Name of the standby.
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Promote every standby of the cluster. All sources stop before any standby is promoted.
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+    /// Promote without contacting the source. The writes within the lag are lost, and the source may still
+    /// accept writes. Asks for confirmation on a terminal and requires --yes otherwise.
+    #[arg(long)]
+    force: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// A namespace to promote.
+struct Standby {
+    /// A client in the namespace.
+    client: Client,
+    following: Following,
+    /// A client in the source namespace, if the switch stops that namespace.
+    source: Option<Client>,
+}
+
+impl Promote {
+    /// Promotes the selected standbys of the cluster of `client`.
+    ///
+    /// # Errors
+    /// If a standby was not promoted. The error says whether anything has changed.
+    pub fn run(self, client: &Client, connect: &Connect<'_>, format: Format) -> Result<Exit> {
+        let mut standbys = Vec::new();
+        for (name, following) in self.select(client, format)? {
+            standbys.push(self.prepare(client.in_namespace(&name)?, following, connect)?);
+        }
+        if self.force && !standbys.is_empty() && !self.confirm_force(&standbys, format)? {
+            output::info(format, "nothing was changed");
+            return Ok(Exit::Error);
+        }
+        // A standby without a source to stop passes no checkpoint, so it waits until the others have switched.
+        let (planned, alone): (Vec<_>, Vec<_>) =
+            standbys.into_iter().partition(|one| one.source.is_some());
+        self.promote(&planned, format)?;
+        self.promote(&alone, format)?;
+        Ok(Exit::Done)
+    }
+
+    fn select(&self, client: &Client, format: Format) -> Result<Vec<(String, Following)>> {
+        let Some(name) = &self.name else {
+            let mut standbys = Vec::new();
+            for namespace in request(|| client.namespaces(usize::MAX))? {
+                if let NamespaceRole::Standby(following) = namespace.role.clone()
+                    && following.feeder != Feeder::ModeChange
+                {
+                    standbys.push((namespace.name.clone(), following));
+                }
+            }
+            if standbys.is_empty() {
+                output::info(format, "the cluster has no standby; nothing was changed");
+            }
+            return Ok(standbys);
+        };
+        match request(|| client.admin().role(name).wait())?.role {
+            NamespaceRole::Primary => {
+                report_primary(name, format)?;
+                Ok(Vec::new())
+            }
+            NamespaceRole::Stopped { .. } => Err(refusal(name, Refusal::Stopped)),
+            NamespaceRole::Standby(following) if following.feeder == Feeder::ModeChange => {
+                let message = format!("{name} is the copy of an unfinished change of mode");
+                let help = "repeat `ringwood namespace set NAME --mode MODE`, or drop the copy";
+                Err(UsageError::new(message).with_help(help).into())
+            }
+            NamespaceRole::Standby(following) => Ok(vec![(name.clone(), following)]),
+        }
+    }
+
+    fn prepare(
+        &self,
+        client: Client,
+        following: Following,
+        connect: &Connect<'_>,
+    ) -> Result<Standby> {
+        if following.is_loading && !self.force {
+            let name = client.namespace();
+            return Err(term::refusal(
+                Code::PreconditionFailed,
+                format!("{name} holds only a part of its first copy; nothing was changed"),
+                "let the mirror or the import finish the copy, or pass --force to serve the partial data",
+            ));
+        }
+        let source = match &following.namespace {
+            Some(name) if !self.force => Some(connect(&following.urls)?.in_namespace(name)?),
+            _ => None,
+        };
+        Ok(Standby {
+            client,
+            following,
+            source,
+        })
+    }
+
+    fn confirm_force(&self, standbys: &[Standby], format: Format) -> Result<bool> {
+        let losses = Vec::from_iter(standbys.iter().map(Standby::describe_loss));
+        let effect = format!(
+            "--force loses writes: {}. The old primary is not stopped, so it may still accept writes, which \
+             the new primary never gets",
+            losses.join("; ")
+        );
+        if self.yes {
+            output::warn(format, &effect);
+            return Ok(true);
+        }
+        let refused = format!("{effect}; nothing was changed");
+        confirm::ask(&format!("{effect}. Continue?"), &refused)
+    }
+
+    /// Runs one switch for each standby, all at the same time. Fails if any of them fails.
+    fn promote(&self, standbys: &[Standby], format: Format) -> Result<()> {
+        let goal = if self.force {
+            Goal::Force
+        } else {
+            Goal::Promote
+        };
+        let barrier = &Barrier::new(standbys.len());
+        let reports = thread::scope(|scope| {
+            let start = |one| scope.spawn(move || Standby::switch(one, goal, barrier, format));
+            let threads = Vec::from_iter(standbys.iter().map(start));
+            Vec::from_iter(
+                threads
+                    .into_iter()
+                    .map(|one| one.join().expect("a switch does not panic")),
+            )
+        });
+        let mut errors = Vec::new();
+        for (standby, report) in standbys.iter().zip(reports) {
+            let is_bystander = report
+                .error
+                .as_ref()
+                .is_some_and(anyhow::Error::is::<OtherFailed>);
+            match standby.explain(report, format) {
+                Err(error) if !is_bystander => errors.push(error),
+                _ => {}
+            }
+        }
+        let last = errors.pop();
+        for error in &errors {
+            output::error(format, error);
+        }
+        last.map_or(Ok(()), Err)
+    }
+}
+
+impl Standby {
+    fn switch(&self, goal: Goal, barrier: &Barrier, format: Format) -> Report {
+        let mut ticket = barrier.ticket();
+        let options = Options {
+            is_switch: true,
+            ..Options::default()
+        };
+        let monitor = Monitor::for_namespace(format, COPY_PATIENCE, Some(self.client.namespace()));
+        let host = Host::new(self.source.clone(), self.client.clone(), options, &monitor);
+        let report = host.run(goal, &mut |checkpoint, link| {
+            ticket.wait(checkpoint, || link.catch_up())
+        });
+        if matches!(report.outcome, Outcome::Switched | Outcome::AlreadyPrimary) {
+            ticket.finish();
+        }
+        report
+    }
+
+    fn describe_loss(&self) -> String {
+        let name = self.client.namespace();
+        let position = request(|| self.client.admin().position(name, POSITION).wait());
+        match position.ok().and_then(|position| position.lag_ms) {
+            _ if self.following.is_loading => format!("{name} holds only a part of its first copy"),
+            Some(lag) => format!("{name} may lack the writes of the last {}", Span(lag)),
+            None => format!("the lag of {name} is unknown"),
+        }
+    }
+
+    /// Prints the result of a successful switch, or returns the error of any other.
+    fn explain(&self, report: Report, format: Format) -> Result<()> {
+        let name = self.client.namespace();
+        let (state, help) = match report.outcome {
+            Outcome::Switched => return self.report_promotion(report.pause, format),
+            Outcome::AlreadyPrimary => return report_primary(name, format),
+            Outcome::Refused(why) => return Err(refusal(name, why)),
+            Outcome::Aborted => (
+                "was not promoted, and its source keeps its role",
+                "repeat the command when all nodes respond; --from-url and --from-token-file say how to \
+                 reach the source. If the source is lost, --force promotes the standby without the writes \
+                 within its lag",
+            ),
+            Outcome::Unfinished => (
+                "may not be promoted yet, and its source may already refuse writes",
+                "repeat the command, which finishes the switch",
+            ),
+        };
+        let cause =
+            (report.error).unwrap_or_else(|| anyhow!("another command keeps changing the roles"));
+        let message = format!("{name} {state}: {}", output::error_chain(&cause));
+        let help = help.to_owned();
+        Err(cause.context(Restated { message, help }))
+    }
+
+    fn report_promotion(&self, pause: Option<Duration>, format: Format) -> Result<()> {
+        let name = self.client.namespace();
+        let pause_ms = pause.map(|pause| pause.as_millis());
+        let follow = self.reverse_command();
+        if format == Format::Json {
+            let row =
+                json!({"name": name, "status": "promoted", "pause_ms": pause_ms, "follow": follow});
+            return Ok(output::json(&mut io::stdout(), &row)?);
+        }
+        let pause = pause_ms.map(|millis| format!("; writers paused for {millis} ms"));
+        output::info(
+            format,
+            format_args!("promoted {name}{}", pause.unwrap_or_default()),
+        );
+        let Some(follow) = follow else {
+            return Ok(());
+        };
+        let advice = match self.source {
+            Some(_) => "the old primary is now a standby; to keep it up to date, run",
+            None => {
+                "to make the old primary a standby, which deletes the writes that only it has, run"
+            }
+        };
+        output::info(format, format_args!("{advice} `{follow}`"));
+        if self.client.is_strong().unwrap_or(false) {
+            output::info(
+                format,
+                "leases and their keys, such as locks, have not moved",
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the command with which the source follows the new primary, if the source is Ringwood.
+    fn reverse_command(&self) -> Option<String> {
+        let old = self.following.namespace.as_ref()?;
+        let (old_urls, replace) = match &self.source {
+            Some(source) => (source.bases(), ""),
+            None => (&self.following.urls[..], " --replace"),
+        };
+        Some(format!(
+            "ringwood --url {} mirror {} {old} --follow{replace} --to-url {}",
+            self.client.bases().join(","),
+            self.client.namespace(),
+            old_urls.join(",")
+        ))
+    }
+}
+
+fn report_primary(name: &str, format: Format) -> Result<()> {
+    match format {
+        Format::Json => output::json(
+            &mut io::stdout(),
+            &json!({"name": name, "status": "primary"}),
+        )?,
+        Format::Table => output::info(format, format_args!("{name} is already a primary")),
+    }
+    Ok(())
+}
+
+fn refusal(name: &str, why: Refusal) -> anyhow::Error {
+    let (problem, help) = match why {
+        Refusal::Stopped => (
+            "is the stopped source of another switch",
+            "wait ten seconds, after which it is a primary or a standby again",
+        ),
+        Refusal::OtherSource => (
+            "is the copy of another namespace than the one that has its source's name now",
+            "check --from-url; if the source was dropped, restored or given another mode, let the mirror \
+             copy it again, or pass --force",
+        ),
+        Refusal::SourceIsStandby => (
+            "follows a namespace that is itself a standby",
+            "promote that namespace first, or pass --force",
+        ),
+    };
+    term::refusal(
+        Code::PreconditionFailed,
+        format!("{name} {problem}; nothing was changed"),
+        help,
+    )
+}
