@@ -556,6 +556,25 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringwood_standby_lag_seconds{job="ringwood", instance="n1", namespace="a"}', values: 60x30 61+60x30}
+      - {series: 'ringwood_standby_lag_seconds{job="ringwood", instance="n2", namespace="a"}', values: 9999x60}
+      - {series: 'ringwood_standby_lag_seconds{job="ringwood", instance="n1", namespace="b"}', values: _x27 9999x29 Inf Inf Inf Inf}
+    alert_rule_test:
+      - {alertname: RingwoodStandbyLag, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodStandbyLag
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, namespace: a}
+            exp_annotations:
+              summary: "The standby a is more than a minute behind its source, or its feeder has stopped."
+              runbook: docs/operations/alerts.md#ringwoodstandbylag
+          - exp_labels: {severity: warning, job: ringwood, namespace: b}
+            exp_annotations:
+              summary: "The standby b is more than a minute behind its source, or its feeder has stopped."
+              runbook: docs/operations/alerts.md#ringwoodstandbylag
+
+  - interval: 1m
+    input_series:
       - {series: 'ringwood_namespace_quota_bytes{job="ringwood", instance="n1", namespace="a"}', values: 100x60}
       - {series: 'ringwood_namespace_quota_used_bytes{job="ringwood", instance="n1", namespace="a"}', values: 89x30 100x30}
       - {series: 'ringwood_token_expiry_timestamp_seconds{job="ringwood", instance="n1", stage="valid", token="app"}', values: 7200x30 stale}

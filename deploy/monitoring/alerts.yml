@@ -110,7 +110,7 @@ groups:
       # The codes are those of server errors. A failed pipeline counts once, so the divisor counts batches.
       - alert: RingwoodRedisCommandsFailing
         expr: |
-          sum by (job) (rate(ringwood_resp_errors_total{code=~"AUDIT_LOG_UNAVAILABLE|BACKUP_TARGET_UNAVAILABLE|CLUSTER_UNDECIDED|CONTENDED|CORRUPT_DATA|DEADLINE_EXCEEDED|DISK_FULL|INSUFFICIENT_REPLICAS|INTERNAL|IO_ERROR|NO_LEADER|OUTCOME_UNKNOWN|OVERLOADED|QUOTA_EXCEEDED|REGION_LAGGING|REVOCATION_UNCONFIRMED|STORE_FAILED|TRANSFER_ENCODING_UNSUPPORTED|UNAVAILABLE|UNPROCESSED|WRITES_STALLED|WRITE_UNCONFIRMED"}[5m]))
+          sum by (job) (rate(ringwood_resp_errors_total{code=~"AUDIT_LOG_UNAVAILABLE|BACKUP_TARGET_UNAVAILABLE|CLUSTER_UNDECIDED|CONTENDED|CORRUPT_DATA|DEADLINE_EXCEEDED|DISK_FULL|INSUFFICIENT_REPLICAS|INTERNAL|IO_ERROR|NAMESPACE_LOADING|NO_LEADER|OUTCOME_UNKNOWN|OVERLOADED|QUOTA_EXCEEDED|REGION_LAGGING|REVOCATION_UNCONFIRMED|STORE_FAILED|TRANSFER_ENCODING_UNSUPPORTED|UNAVAILABLE|UNPROCESSED|WRITES_STALLED|WRITES_STOPPED|WRITE_UNCONFIRMED"}[5m]))
             / sum by (job) (rate(ringwood_resp_batch_duration_seconds_count[5m])) > 0.01
         for: 5m
         labels: {severity: critical}
@@ -236,6 +236,15 @@ groups:
         annotations:
           summary: "The region {{ $labels.region }} lacks writes that are more than 30 seconds old."
           runbook: docs/operations/alerts.md#ringwoodregionlag
+
+      # A node that cannot read the position reports +Inf, so the lowest value counts.
+      - alert: RingwoodStandbyLag
+        expr: min by (job, namespace) (ringwood_standby_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.namespace }} is more than a minute behind its source, or its feeder has stopped."
+          runbook: docs/operations/alerts.md#ringwoodstandbylag
 
       - alert: RingwoodFollowerLag
         expr: |

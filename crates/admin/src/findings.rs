@@ -67,7 +67,7 @@ impl Findings<'_> {
     pub async fn list(self, context: &RequestContext<'_>, mut page: Page) -> Result<FindingsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let status = Status::new(self.backend);
-        let ((cluster, nodes), history, backups, mut collected, space, ()) = tokio::join!(
+        let ((cluster, nodes), history, backups, mut collected, space, standbys, ()) = tokio::join!(
             Box::pin(ClusterView::new(self.backend).survey(context, &snapshot)),
             timeout(
                 OPTIONAL_TIMEOUT,
@@ -76,9 +76,11 @@ impl Findings<'_> {
             timeout(OPTIONAL_TIMEOUT, self.backups.status(context)),
             Box::pin(peers::collect(self.backend, &snapshot)),
             Box::pin(space::collect(self.backend, &snapshot)),
+            Box::pin(crate::standbys::findings(self.backend)),
             Box::pin(status.render_metrics(context, &mut page))
         );
         collected.extend(space);
+        collected.extend(standbys);
         collected.extend(writes::quotas(&self.backend.node));
         collected.extend(writes::full_disks(&snapshot, &nodes));
         collected.extend(levels::detect(&snapshot, &nodes));

@@ -2,7 +2,24 @@
 
 use std::time::Duration;
 
-use crate::json::RegionRow;
+use crate::json::{NamespaceReply, NamespaceRole, RegionRow};
+
+/// Describes the role of a namespace with the lag of a standby, or returns `None` for a primary.
+pub fn role(namespace: &NamespaceReply) -> Option<String> {
+    let state = match &namespace.role {
+        NamespaceRole::Primary => return None,
+        NamespaceRole::Stopped { .. } => return Some("writes stopped".to_owned()),
+        NamespaceRole::Standby(source) if source.is_loading => "loading",
+        NamespaceRole::Standby(_) => "standby",
+    };
+    let time = |ms| duration(Duration::from_secs(ms / 1000));
+    let progress = namespace.progress.as_ref();
+    Some(match progress.map(|one| (one.lag_ms, one.age_ms)) {
+        Some((Some(lag), _)) => format!("{state} (lag {})", time(lag)),
+        Some((None, Some(age))) => format!("{state} (last progress {} ago)", time(age)),
+        _ => format!("{state} (lag unknown)"),
+    })
+}
 
 /// Formats a size in binary units, with one decimal below 100.
 pub fn bytes(bytes: u64) -> String {

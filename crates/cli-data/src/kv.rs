@@ -8,6 +8,7 @@ mod get;
 mod lease;
 mod metadata;
 mod past;
+mod pipe;
 mod put;
 mod scan;
 mod txn;

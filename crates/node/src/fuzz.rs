@@ -61,6 +61,11 @@ pub fn large_value(bytes: &[u8]) {
     }
     let _ = (UploadId::of_key(bytes), UploadRecord::decode(bytes));
     let _ = (UploadProbe::decode(bytes), UploadReport::decode(bytes));
+    // A chunk namespace also stores the positions of feeders.
+    let _ = (
+        crate::DataOrigin::decode(bytes),
+        crate::BootPoint::decode(bytes),
+    );
 }
 
 /// Parses arbitrary bytes as a recovery plan, both as they are and with a valid header and checksum.

@@ -41,6 +41,7 @@ mod eventual;
 mod keys;
 mod large;
 mod namespaces;
+mod positions;
 mod strong;
 mod targets;
 

@@ -46,6 +46,19 @@ fn splits_by_hash_and_by_range_keep_histories_strictly_serializable() {
 
 #[test]
 #[ignore = "slow"]
+fn present_position_follows_acknowledged_transactions_across_faults_and_splits() {
+    let mut mix = Mix::draw(0).with_strong().with_splits();
+    mix.faults_for = 5 * SECOND;
+    let strong = mix.strong.as_mut().unwrap();
+    (strong.history_seconds, strong.watchers) = (300, 2);
+    (strong.checks_present, strong.pause_max) = (true, SECOND / 20);
+    let lived = World::new(mix).live();
+    let report = lived.unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(report.strong.cross_shard > 0 && report.strong.events > 0);
+}
+
+#[test]
+#[ignore = "slow"]
 fn watches_and_retries_survive_the_release_of_retired_rows() {
     let releases_rows = |seed| {
         let mut mix = Mix::draw(seed).without_faults().with_strong().with_splits();

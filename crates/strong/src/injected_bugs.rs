@@ -161,6 +161,8 @@ pub enum Plant {
     // Watches
     /// A watch advances its cursor past events that it has not delivered.
     ProgressBeforeEvents,
+    /// The present position of a watch does not wait for prepared transactions.
+    PresentIgnoresPrepared,
     /// A watch that resumes on a lagging replica moves its cursor back to that replica's position.
     ResumeGoesBackwards,
     /// A watch whose cursor is below the compaction floor continues from the floor.

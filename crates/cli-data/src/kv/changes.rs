@@ -18,6 +18,7 @@ use ringwood_client::blocking::Wait;
 use ringwood_client::request::ReadChanges;
 
 use super::display::{ValueDisplay, namespace_label};
+use super::pipe;
 
 /// The wait of a follower's request. Its empty pages keep the stored cursor within the window.
 const FOLLOW_WAIT: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ pub struct Changes {
     #[arg(long, short)]
     follow: bool,
     /// Continue from the cursor in this file if it exists, and store the cursor there after each page of
-    /// output.
+    /// output. If the output is a pipe, the command first waits until its reader has taken the page.
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
     /// Include only one of several disjoint parts of the keys, such as 2/4 for the second of four.
@@ -79,10 +80,11 @@ impl Changes {
             for event in reply.events {
                 self.print(&mut out, format, event)?;
             }
-            // ORDER: the events leave the process before the cursor passes them. An interruption can
+            // ORDER: the reader has the events before the cursor passes them. An interruption can
             // therefore repeat events, but cannot skip any.
             out.flush()?;
             if let Some(file) = file {
+                pipe::wait_until_read(out.get_ref())?;
                 write_cursor(file, &page.cursor)?;
             }
             if std::mem::take(&mut is_at_start) {

@@ -17,6 +17,8 @@ use crate::error::NodeError;
 
 /// The register in which an offline repair or recovery leaves the id of its loss of data.
 const OFFLINE_LOSS: &str = "offline loss";
+/// Like [`OFFLINE_LOSS`], but never cleared.
+pub(super) const LAST_OFFLINE_LOSS: &str = "last offline loss";
 
 impl Node {
     /// Returns the id of the loss of data that an offline repair or recovery has left for the record of
@@ -71,6 +73,7 @@ pub(crate) fn mark_offline_loss(
     let mut batch = Batch::new().allow_on_full_disk();
     let id = format!("{:032x}", id.get());
     batch.put(system.id(), &key_of(OFFLINE_LOSS), id.as_bytes())?;
+    batch.put(system.id(), &key_of(LAST_OFFLINE_LOSS), id.as_bytes())?;
     db.write(&batch, Durability::Synced)?;
     Ok(())
 }

@@ -15,6 +15,7 @@ import { functions } from "./functions.js";
 import { operations } from "./operations.js";
 import { regions } from "./regions.js";
 import { sets } from "./sets.js";
+import { standbys } from "./standbys.js";
 import { launch, newTab, signIn } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
 import { undo } from "./undo.js";
@@ -69,6 +70,7 @@ describe("console", () => {
     views,
     diagnostics,
     regions,
+    standbys,
     operations,
     failures,
   ]) {

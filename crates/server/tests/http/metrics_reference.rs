@@ -174,6 +174,10 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
     let mut client = Client::connect(first.address).await;
     let strong = json!({"name": "locks", "policy": {"mode": "strong", "bytes_max": 1 << 30}});
     client.create_namespace(&strong).await;
+    let path = "/v1/namespaces/locks/role";
+    let role = json!({"state": "standby", "feeder": "mirror", "urls": [], "is_loading": false});
+    let body = json!({"expected": client.get(path).await.json()["current"], "role": role});
+    assert_eq!(client.json("PUT", path, &body).await.status, 200);
     let mut redis = resp::Redis::connect(first.resp_address).await;
     redis.fails("SELECT missing", "ERR").await;
     let target = tempfile::tempdir().unwrap();

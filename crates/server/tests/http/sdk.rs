@@ -3,6 +3,7 @@
 mod changes;
 mod eventual;
 mod past;
+mod positions;
 #[path = "../../../client/examples/quick_start.rs"]
 #[allow(dead_code, reason = "the test does not call `main`")]
 mod quick_start;

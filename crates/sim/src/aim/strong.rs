@@ -77,6 +77,10 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         | Bug::SubscriptionSkipsEvents => {
             (strong.shards, strong.keys, strong.watchers) = (2, 6, 2);
         }
+        Bug::PresentIgnoresPrepared => {
+            (strong.shards, strong.keys, strong.watchers) = (4, 6, 2);
+            strong.checks_present = true;
+        }
         Bug::EventLostAtFloor => {
             (strong.history_seconds, strong.tiny_limits, strong.watchers) = (0, true, 2);
         }
@@ -121,6 +125,7 @@ pub(super) fn quiet_run(seed: u64) -> (Mix, StrongMix) {
         lockers: 0,
         leaseholders: 0,
         watchers: 0,
+        checks_present: false,
         pause_max: 30 * MILLI,
         idempotent: 0.5,
         programs: 0.0,

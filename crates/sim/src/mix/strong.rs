@@ -46,6 +46,8 @@ pub struct StrongMix {
     pub leaseholders: usize,
     /// Number of clients that watch all keys.
     pub watchers: usize,
+    /// Whether the watchers also check that the present position follows all acknowledged writes.
+    pub checks_present: bool,
     /// The longest pause between two transactions of a client.
     pub pause_max: Moment,
     /// Probability that a write has an idempotency key.
@@ -131,6 +133,7 @@ impl Mix {
             lockers: 2 * random.index(2),
             leaseholders: 0,
             watchers: random.index(2),
+            checks_present: false,
             // With the longest pause, groups rest between requests.
             pause_max: *random.pick(&[30, 100, 300, 1500]) * MILLI,
             // A clock that jumps ahead ends the window in which a key is remembered.

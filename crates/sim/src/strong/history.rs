@@ -174,6 +174,18 @@ impl History {
         });
     }
 
+    /// Returns the highest version of each list and counter that an acknowledged write has created.
+    pub(super) fn acknowledged_versions(&self) -> BTreeMap<Key, u64> {
+        let mut versions = BTreeMap::new();
+        for access in self.completed.iter().flat_map(|one| &one.accesses) {
+            if let Access::Wrote(key @ (Key::List(_) | Key::Counter(_)), version) = *access {
+                let highest = versions.entry(key).or_default();
+                *highest = version.max(*highest);
+            }
+        }
+        versions
+    }
+
     pub(super) fn add_write(&mut self, write: Write) {
         self.counts.committed += u64::from(write.fate == Fate::Applied);
         self.counts.unknown += u64::from(write.fate == Fate::Unknown);

@@ -3,6 +3,8 @@
 //! Every record counts its versions, so a missing or repeated event shows at the key's next event.
 //! At the end of the run, the mirror must equal the namespace. Each request may go to another
 //! replica, and the client sometimes pauses until its cursor has been compacted.
+//!
+//! The client can also ask for the present position. No write that was acknowledged before may follow it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,11 +28,18 @@ struct Mirror {
     cursor: WatchCursor,
 }
 
+/// A present position, and the versions that were acknowledged before it was requested.
+struct Present {
+    cursor: WatchCursor,
+    acknowledged: BTreeMap<Key, u64>,
+}
+
 pub(super) async fn run(session: Session) -> Result<(), Broken> {
     let random = session.random();
     let mut mirror = Mirror::read(&session).await?;
     loop {
         let is_final = session.phase() == Phase::Verifying;
+        let present = Present::request(&session).await;
         // A page that only passes from a parent to its children may be empty.
         let shards = mirror.cursor.revisions().iter().map(|&(shard, _)| shard);
         let has_arrived = shards.eq(session.layout().sharding.shards());
@@ -48,7 +57,12 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
             Ok(Response::Events(page)) if is_final && has_arrived && page.events.is_empty() => {
                 break;
             }
-            Ok(Response::Events(page)) => mirror.follow(&session, page)?,
+            Ok(Response::Events(page)) => {
+                if let Some(present) = present {
+                    present.check(&session, &page.events)?;
+                }
+                mirror.follow(&session, page)?;
+            }
             Ok(response) => return Err(mismatched(&response)),
             Err(Error::HistoryCompacted { .. }) => {
                 session.history().counts.compacted += 1;
@@ -73,6 +87,51 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
                 WATCHES,
                 format!("the events of {key:?} end at {mirrored:?}, not {stored:?}"),
             ))
+        }
+    }
+}
+
+impl Present {
+    /// Returns `None` if the run does not check the present, or after an error.
+    async fn request(session: &Session) -> Option<Self> {
+        if !session.mix().checks_present {
+            return None;
+        }
+        let acknowledged = session.history().acknowledged_versions();
+        let request = WatchRequest {
+            range: KeyRange::ALL,
+            cursor: None,
+            len_max: 1,
+            wait: Duration::ZERO,
+        };
+        let Ok(Response::Events(WatchPage { cursor, .. })) =
+            session.send(Request::Watch(request)).await
+        else {
+            return None;
+        };
+        Some(Self {
+            cursor,
+            acknowledged,
+        })
+    }
+
+    fn check(&self, session: &Session, events: &[Event]) -> Result<(), Broken> {
+        let sharding = session.layout().sharding;
+        let is_missed = |event: &&Event| {
+            let acknowledged = self.acknowledged.get(&Key::named(&event.key));
+            let mut positions = self.cursor.revisions().iter();
+            matches!(&event.change, Change::Put { record } if Some(&record.version) <= acknowledged)
+                && positions
+                    .any(|&(shard, at)| at < event.revision && sharding.owns(shard, &event.key))
+        };
+        match events.iter().find(is_missed) {
+            None => Ok(()),
+            Some(event) => {
+                let present = self.cursor.revisions();
+                let what =
+                    format!("{event:?} was acknowledged, but follows the present {present:?}");
+                Err((WATCHES, what))
+            }
         }
     }
 }

@@ -86,7 +86,7 @@ impl LockSet {
     }
 
     /// Returns whether the set has an exclusive lock on a key in `range`.
-    fn writes_in(&self, range: &KeyRange) -> bool {
+    pub(crate) fn writes_in(&self, range: &KeyRange) -> bool {
         let mut locks = self.keys.range::<[u8], _>(range.bounds());
         locks.any(|(_, &mode)| mode == LockMode::Exclusive)
     }

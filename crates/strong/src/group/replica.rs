@@ -18,6 +18,7 @@ mod leadership;
 mod lending;
 mod load;
 mod peers;
+mod present;
 mod renewal;
 mod serve;
 mod space;
@@ -54,6 +55,7 @@ use crate::model::{Error, Now};
 use crate::shard;
 
 use leadership::{Leadership, Preload};
+use present::PresentRequests;
 use storage::{Logging, Storage};
 
 /// The preferred leader of a new group campaigns after this time, which lets the other founders
@@ -103,6 +105,7 @@ pub(super) struct Replica {
     barriers: Barriers,
     reads: Reads,
     watchers: Watchers,
+    present_requests: PresentRequests,
     watched_at: Option<Time>,
     offer: Option<Offer>,
     /// A buffer for the outputs of the shard.
@@ -180,6 +183,7 @@ impl Replica {
             barriers: Barriers::default(),
             reads: Reads::new(mix(seed, 2)),
             watchers: Watchers::default(),
+            present_requests: PresentRequests::default(),
             watched_at: None,
             offer: None,
             outputs: Vec::new(),
@@ -198,6 +202,7 @@ impl Replica {
         self.resign(now.monotonic, out);
         self.barriers.expire(end, out);
         self.redirect_reads(end, out);
+        self.present_requests.redirect(out);
         self.watchers.redirect(true, &mut out.responses);
         self.record().clone()
     }
@@ -271,6 +276,7 @@ impl Replica {
             self.barriers.next_deadline(),
             self.reads.next_deadline(),
             self.watchers.next_deadline(),
+            self.present_requests.next_deadline(),
             (self.lag.next_deadline()).filter(|_| self.watchers.len() + self.reads.len() > 0),
         ])
     }

@@ -192,6 +192,14 @@ impl State {
         self.locks.values()
     }
 
+    /// Returns whether a transaction that was prepared up to `revision` has no outcome yet, and writes in `range`.
+    pub(super) fn has_prepared_write(&self, range: &KeyRange, revision: Revision) -> bool {
+        self.locks.iter().any(|(key, locks)| {
+            PreparedRow::index_of_key(key).is_some_and(|index| index <= revision)
+                && locks.writes_in(range)
+        })
+    }
+
     pub(super) fn view(&self, through: Through, tier: ReadTier) -> View<'_> {
         let proposed = (through == Through::Proposed).then_some(&self.proposed);
         let overlays = [proposed, Some(&self.unwritten)];

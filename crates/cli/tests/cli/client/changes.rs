@@ -98,6 +98,20 @@ fn closed_pipe_does_not_advance_the_cursor() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn output_that_stays_in_a_pipe_does_not_advance_the_cursor() {
+    let consumer = Consumer::start();
+    consumer.run(&[]).assert_ok();
+    must(&consumer.server, "put k v");
+    let mut command = consumer.spawn(&[]);
+    let pipe = command.stdout.take().unwrap();
+    wait_for(|| (rustix::io::ioctl_fionread(&pipe).unwrap() > 0).then_some(()));
+    drop(pipe);
+    command.wait().unwrap();
+    assert_eq!(consumer.run(&[]).assert_ok().out, "put\tk\tv\n");
+}
+
+#[test]
 #[ignore = "slow"]
 fn follower_continues_after_a_crash_of_the_server_and_after_ctrl_c() {
     let mut consumer = Consumer::start();

@@ -96,6 +96,10 @@ impl ReplicaHandler<'_> {
             Ok(Executed::Pending(ticket, reply)) => ReplicaExecution::Pending(ticket, reply),
             Ok(Executed::Behind(ticket)) => ReplicaExecution::Behind(ticket, defer(request)),
             Err(Rejection::Node(error)) if error.would_block() => {
+                // Other requests always run on a blocking thread, so they do not indicate a cache miss.
+                if matches!(request, PeerRequest::Key(_) | PeerRequest::Group(_)) {
+                    self.node.shared.counters.requests_blocked.add(1);
+                }
                 ReplicaExecution::Blocking(defer(request))
             }
             Err(Rejection::UnknownEpoch) => {

@@ -6,6 +6,7 @@
 //! "u" upload id "/commit"    the upload may have a manifest
 //! "u" upload id "/open"      replicas may mint the upload's manifest
 //! "u" upload id "/size"      the upload has at most this many chunks
+//! "p/" ...                   the position of a feeder, which the service defines
 //!
 //! upload id  32 hexadecimal digits
 //! index      8 hexadecimal digits

@@ -22,6 +22,7 @@ use ringwood_types::NamespaceId;
 use ringwood_wire::{Encoded, Reader, encoded_fields};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::witness::Witness;
 use super::{ChangesRequest, ModePage, start_again};
 use crate::error::{Result, ServiceError};
 
@@ -46,6 +47,8 @@ pub(super) struct FeedCursor {
     pub(super) complete_at: Option<UnixMillis>,
     /// The position in the encoding of the namespace's mode, or `None` before the first read.
     pub(super) position: Option<Bytes>,
+    /// `None` before the first read, and in a cursor of release 0.19.0.
+    pub(super) witness: Option<Witness>,
 }
 
 encoded_fields!(FeedCursor {
@@ -56,7 +59,8 @@ encoded_fields!(FeedCursor {
     is_caught_up,
     read_at,
     complete_at,
-    position
+    position,
+    witness
 });
 
 impl FeedCursor {
@@ -71,6 +75,7 @@ impl FeedCursor {
             read_at: None,
             complete_at: None,
             position: None,
+            witness: None,
         }
     }
 
@@ -144,7 +149,9 @@ impl FeedCursor {
         let content = key(secret)
             .open_in_place(nonce, Aad::empty(), content)
             .ok()?;
-        Self::read(&mut Reader(content.strip_prefix(&[FORMAT])?))
+        // A cursor of release 0.19.0 ends before the witness, and may have no padding to read as `None`.
+        let fields = [content.strip_prefix(&[FORMAT])?, &[0]].concat();
+        Self::read(&mut Reader(&fields))
     }
 }
 
@@ -174,6 +181,7 @@ mod tests {
             read_at: Some(6),
             complete_at: Some(5),
             position: Some(position.into()),
+            witness: None,
         }
     }
 

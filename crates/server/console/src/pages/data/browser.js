@@ -12,6 +12,7 @@ import { editKey } from "./editor.js";
 import { keyDetails } from "./key-details.js";
 import { KeyList } from "./key-list.js";
 import { holdsSets, policyFacts } from "./policy.js";
+import { isPrimary, roleNotice } from "./role.js";
 import { findVersions } from "./versions.js";
 
 /** @import { Context } from "../../app/routes.js" */
@@ -82,9 +83,10 @@ function browser(namespace, { session, parameters, signal }) {
   const key64 = parameters.get("key64") ?? "";
   select(/^[\w-]+$/.test(key64) && key64.length % 4 !== 1 ? fromBase64(key64) : undefined);
   list.load();
-  const canCreate = session.can("write") && !holdsSets(namespace.policy);
+  const canCreate = session.can("write") && isPrimary(namespace) && !holdsSets(namespace.policy);
   return {
     content: [
+      roleNotice(namespace),
       h("div", { class: "card" }, policyFacts(namespace.policy)),
       h("div", { class: "browser" }, list.element, details),
     ],

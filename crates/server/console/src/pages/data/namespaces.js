@@ -11,6 +11,7 @@ import { emptyState, live } from "../../ui/states.js";
 import { homeField, moveHome } from "./home.js";
 import { editPolicy } from "./policy-editor.js";
 import { kindOf } from "./policy.js";
+import { isPrimary, roleBadge } from "./role.js";
 import { dropNamespace, trashCard } from "./trash.js";
 
 /** @import { NamespaceReply, QuotaRow, SizeRow } from "../../api/types.js" */
@@ -125,6 +126,7 @@ function namespaceTable(namespaces, quotas, sizes, session, refresh) {
     [
       { title: "Name", cell: ({ name }) => h("strong", {}, link(name)) },
       { title: "Kind", cell: ({ policy }) => kindOf(policy) },
+      !namespaces.every(isPrimary) && { title: "Role", cell: roleBadge },
       namespaces.some(({ home }) => home) && {
         title: "Home",
         cell: ({ home }) => home ?? muted("None"),
