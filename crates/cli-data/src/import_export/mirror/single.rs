@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use ringwood_api::error::Code;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
-use ringwood_client::blocking::Wait;
 
 use super::end::CtrlC;
 use super::link::{Link, Options, WentBack, has_code};
@@ -16,6 +15,7 @@ use super::monitor::{Monitor, Phase};
 use super::policy::create_like;
 use super::side::Side;
 use super::start::is_end_of_feed;
+use crate::import_export::term::read_role;
 
 /// How long a request for changes waits if there are none, in milliseconds.
 const WAIT_MS: u64 = 1000;
@@ -70,8 +70,8 @@ fn create_if_missing(
     monitor: &Monitor,
 ) -> Result<()> {
     let retry = &monitor.retry;
-    match retry.run(|| to.admin().namespace(to.namespace()).wait()) {
-        Err(error) if error.is(Code::NamespaceNotFound) => {}
+    match read_role(to, retry) {
+        Err(error) if has_code(&error, Code::NamespaceNotFound) => {}
         found => return found.map(drop).context("cannot use the destination"),
     }
     let source =

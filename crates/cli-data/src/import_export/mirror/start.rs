@@ -279,7 +279,8 @@ impl Link {
         // INVARIANT mirror-2: other clients may have written a destination that was no standby.
         let was_guarded = self.is_whole() && !was_released;
         let position = &mut self.position;
-        position.may_delete = position.may_delete && was_guarded || self.options.replace;
+        let owns_all_keys = position.may_delete && was_guarded;
+        position.may_delete = owns_all_keys || self.options.replace;
         let in_flight = match position.needs_comparison {
             true => Doubt::Anywhere,
             false => position.next_keys(),
@@ -291,7 +292,7 @@ impl Link {
         } else {
             position.last_key = None;
             position.needs_comparison |= position.cursor.is_none();
-            position.needs_comparison |= self.options.replace && !was_guarded;
+            position.needs_comparison |= self.options.replace && !owns_all_keys;
         }
         // A mirror with a prefix reads its own position before each further store.
         self.saved.0 = Some(stored.serial).filter(|_| self.is_whole());

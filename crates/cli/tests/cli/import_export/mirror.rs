@@ -103,12 +103,27 @@ impl Drop for Running {
     }
 }
 
+/// Returns the keys, one on each line, or `None` if the namespace is missing or loading.
+fn find_keys(node: &Server, namespace: &str) -> Option<String> {
+    let page = http::ask(
+        &node.url,
+        &format!("/v1/namespaces/{namespace}/kv?keys_only=true"),
+    )
+    .ok()?;
+    let items = page["items"].as_array()?.iter();
+    Some(
+        items
+            .map(|item| item["key"].as_str().unwrap().to_owned() + "\n")
+            .collect(),
+    )
+}
+
 fn keys(node: &Server, namespace: &str) -> String {
-    must(node, &format!("-n {namespace} keys")).out
+    find_keys(node, namespace).unwrap()
 }
 
 fn wait_for_keys(node: &Server, namespace: &str, expected: &str) {
-    wait_for(|| (node.run(&["-n", namespace, "keys"]).out == expected).then_some(()));
+    wait_for(|| find_keys(node, namespace).filter(|found| found == expected));
 }
 
 fn ask(node: &Server, path: &str) -> Value {

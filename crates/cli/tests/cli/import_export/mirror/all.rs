@@ -31,10 +31,7 @@ fn standby_cluster_gets_every_namespace_and_survives_trouble_in_one() {
     let words = format!("--all --to-url {}", standby.url);
     let mut running = Running::start(&source, directory.path(), &words);
     let has_policy = |name| {
-        let is_equal = || {
-            standby.run(&["-n", name, "keys"]).code == 0
-                && ask(&standby, name)["policy"] == ask(&source, name)["policy"]
-        };
+        let is_equal = || ask(&standby, name)["policy"] == ask(&source, name)["policy"];
         wait_for(|| is_equal().then_some(()));
     };
     for name in ["default", "counters", "sets", "orders"] {

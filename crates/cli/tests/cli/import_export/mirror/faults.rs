@@ -9,6 +9,8 @@ use super::{Running, ask, keys, mirror, wait_for_keys};
 use crate::client::proxy::{JSON, Proxy, Request, response};
 use crate::support::{Server, must, run, wait_for};
 
+const TEXT: &str = "content-type: text/plain\r\nx-request-id: 1\r\n";
+
 /// Starts a proxy that keeps the first put of the key `late` for the test, and closes its connection.
 /// While the flag is set, the proxy also reports a node that does not confirm the fence.
 fn stalling_proxy(node: &Server) -> (Proxy, mpsc::Receiver<Request>, Arc<AtomicBool>) {
@@ -135,7 +137,7 @@ fn overwritten_value_goes_although_its_large_successor_expires_before_it_is_copi
     let url = node.url.clone();
     let proxy = Proxy::start(move |request| {
         // The download waits for the expiry.
-        let path = request.head.split(' ').nth(1).unwrap();
+        let path = request.head.split([' ', '?']).nth(1).unwrap();
         if request.is_read() && path.ends_with("/k") {
             wait_for(|| (http::send("HEAD", &url, path, b"").unwrap().0 == 404).then_some(()));
         }
@@ -144,9 +146,14 @@ fn overwritten_value_goes_although_its_large_successor_expires_before_it_is_copi
     let words = format!("from to --url {} --to-url {}", proxy.url, node.url);
     let _mirror = Running::follow(&node, directory.path(), &words);
     assert_eq!(keys(&node, "to"), "k\n");
-    let put = ["-n", "from", "put", "k", "--ttl", "3s"];
+    let put = ["-n", "from", "put", "k", "--ttl", "2s"];
     node.run_with(&put, &vec![7; 2 << 20]).assert_ok();
-    wait_for_keys(&node, "to", "");
+    // The second key is in a later page than the large value.
+    for key in ["x", "y"] {
+        must(&node, &format!("-n from put {key} v"));
+        wait_for(|| keys(&node, "to").contains(key).then_some(()));
+    }
+    assert_eq!(keys(&node, "to"), "x\ny\n");
 }
 
 #[test]
@@ -161,8 +168,8 @@ fn follower_resumes_while_the_first_node_of_its_source_is_starting() {
     // A member names its cluster only once it has started.
     let first = Proxy::start(move |request| {
         match (request.head.contains("/livez"), is_not_ready.load(SeqCst)) {
-            (true, false) => response(200, "ringwood-node: 1/1\r\n", "ok"),
-            (true, true) => response(200, "", "ok"),
+            (true, false) => response(200, &format!("{TEXT}ringwood-node: 1/1\r\n"), "ok"),
+            (true, true) => response(200, TEXT, "ok"),
             (false, false) => request.forward(&url),
             (false, true) => {
                 let problem = r#"{"status":503,"code":"UNAVAILABLE","title":"","detail":"starting","retryable":true,"outcome":"not_applied"}"#;
@@ -219,7 +226,12 @@ fn standby_that_starts_from_a_checkpoint_gets_the_changes_since_then() {
 #[test]
 fn first_copy_reads_no_value_of_its_destination_unless_the_source_changes() {
     let (directory, node) = Server::temporary();
-    must(&node, "namespace create from --conflicts siblings");
+    for name in ["from", "quiet"] {
+        must(
+            &node,
+            &format!("namespace create {name} --conflicts siblings"),
+        );
+    }
     must(&node, "-n from put k 1");
     let url = node.url.clone();
     let proxy = Proxy::start(move |request| {

@@ -9,6 +9,7 @@ use crate::support::{Server, must, run, wait_for};
 fn node_with_position() -> (tempfile::TempDir, Server) {
     let (directory, node) = Server::temporary();
     must(&node, "namespace create from --mode strong");
+    must(&node, "namespace create to --mode strong");
     must(&node, "-n from put a original");
     Running::follow(&node, directory.path(), "from to")
         .finish()
