@@ -84,6 +84,7 @@ pub use namespace::{
     StoredRole, TTL_SECONDS_MAX, Weakening,
 };
 pub use node::Node;
+pub use node::commit::CommandBuilder;
 pub use node::healing_state::{DamageReport, HealingStage};
 pub use node::hot_cache::CacheMiss;
 pub use node::key_indexer::KeyIndexer;

@@ -5,6 +5,8 @@
 //! namespace administration and maintenance are child modules of this one.
 
 pub(crate) mod arrivals;
+pub(crate) mod commit;
+pub(crate) mod expiry_filters;
 mod features;
 pub(crate) mod healing_state;
 pub(crate) mod hot_cache;

@@ -15,7 +15,7 @@ mod shards;
 mod snapshot;
 mod splits;
 
-pub use commit::{commit, wait_for_peers};
+pub use commit::{Committed, change_metadata, commit, wait_for_peers};
 pub use etcd_revisions::RevisionRegister;
 pub(crate) use namespaces::DataType;
 pub use namespaces::{ETCD_NAMESPACE, ModePlan, Namespaces, SCRIPTS_NAMESPACE};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ringwood_api::error::Code;
+use ringwood_api::json::NamespaceRole;
 use ringwood_api::json::{ConfigReply, RequestTrace};
 use ringwood_env::{Clock, UnixMillis};
 use ringwood_node::{Namespace, Node};
@@ -305,7 +306,7 @@ impl Service {
     }
 
     /// Returns a namespace for [`Etcd::load`] whose own revisions all exceed `source_revision`. It creates a
-    /// missing one.
+    /// missing one with `role`.
     ///
     /// # Errors
     /// `NAMESPACE_EXISTS` if the namespace has lower revisions, or the errors of [`Service::etcd_namespace`].
@@ -314,9 +315,10 @@ impl Service {
         context: &RequestContext<'_>,
         name: &str,
         source_revision: Revision,
+        role: &NamespaceRole,
     ) -> Result<Arc<Namespace>> {
         self.namespaces()
-            .for_etcd_import(context, name, source_revision)
+            .for_etcd_import(context, name, source_revision, role)
             .await
     }
 

@@ -298,7 +298,6 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::DeadLeaseAcquires, &[34], 30, 0),
         (Strong::ProgressBeforeEvents, &[33], 30, 0),
         (Strong::ResumeGoesBackwards, &[33], 30, 0),
-        (Strong::PresentIgnoresPrepared, &[33], 30, 0),
         (Strong::EventLostAtFloor, &[33], 30, 0),
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
         (Strong::ElementsSurviveHead, &[30], 30, 0),
@@ -306,6 +305,13 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::RemoteLearnerVotes, &[27], 10, 0),
         (Strong::LearnerReadsLocally, &[17], 10, 1),
     ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
+#[ignore = "slow"]
+fn present_that_precedes_an_acknowledged_transaction_is_detected() {
+    let cases: &[Case<_>] = &[(Strong::PresentIgnoresPrepared, &[33], 30, 0)];
     assert_detected(Plant::Strong, cases);
 }
 

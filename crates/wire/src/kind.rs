@@ -66,7 +66,7 @@ kinds! {
     16 Consensus, Requests, since 1: "A Raft message.";
     17 ConsensusSnapshot, Bulk, since 1: "A Raft snapshot for a member that is far behind.";
     24 Membership, Requests, since 1: "A SWIM probe or acknowledgement, with gossip updates.";
-    32 Replica => ReplicaReply, Requests, since 1: "A coordinator's read or write request to a replica.";
+    32 Replica => ReplicaReply, Requests, since 1: "A coordinator's read or write request to a replica. Only 0.19.0 sends it, on a new link.";
     33 ReplicaReply, Requests, since 1: "A replica's response to a coordinator.";
     34 Propose => Proposed, Requests, since 1: "A command that is forwarded to the leader of the metadata group.";
     35 Proposed, Requests, since 1: "The outcome of a forwarded command.";
@@ -86,8 +86,7 @@ kinds! {
     53 BootstrapStatus, Requests, since 3: "The bootstrap status of the polled node.";
     54 BackupRequest => BackupReport, Background, since 3: "A check of a backup target, or the assignment of a partition in a backup job.";
     55 BackupReport, Background, since 3: "The progress or the result of that check or partition.";
-    56 ReplicaBatch => ReplicaBatchReply, Requests, since 4: "Several requests of coordinators to one replica.";
-    57 ReplicaBatchReply, Requests, since 4: "The replica's responses to those requests, in the same order.";
+    57 ReplicaBatchReply, Requests, since 4: "A replica's responses to a `TimedReplicaBatch`, in the order of its requests.";
     58 HotKeysRequest => HotKeysReport, Background, since 4: "A request for the keys that a node's clients use most.";
     59 HotKeysReport, Background, since 4: "Those keys, with their estimated request rates.";
     60 VersionRequest => VersionReport, Background, since 4: "A request for the newest protocol version that a node supports.";
@@ -99,7 +98,7 @@ kinds! {
     70 ShardsRequest => ShardsReport, Background, since 5: "A request for the state of a node's copies of strong shards.";
     71 ShardsReport, Background, since 5: "The role, log position and size of each copy.";
     72 TimedReplica => ReplicaReply, Requests, since 7: "A `Replica` request with its remaining time.";
-    73 TimedReplicaBatch => ReplicaBatchReply, Requests, since 7: "A `ReplicaBatch` with the remaining time of each request.";
+    73 TimedReplicaBatch => ReplicaBatchReply, Requests, since 7: "Several requests of coordinators to one replica, each with its remaining time.";
     74 CancelReads, Requests, since 7: "A coordinator has lost its client, so its queued reads may be dropped.";
     76 HistoryRequest => HistoryReport, Background, since 7: "A request for the recent samples of the load of a node.";
     77 HistoryReport, Background, since 7: "Those samples: requests, latency, disk, memory, cache and replication lag.";
@@ -123,8 +122,8 @@ kinds! {
     113 DiagnosticsReport, Background, since 11: "Those figures or events.";
     120 PubSubRequest => PubSubResponse, Background, since 12: "Published messages, and changes of the sender's subscriptions.";
     121 PubSubResponse, Background, since 12: "The changes of the receiver's subscriptions, with a lease on them.";
-    132 RedisRequest => RedisResponse, Requests, since 12: "A request for the address of a Redis listener, or for the position of a `SCAN` cursor.";
-    133 RedisResponse, Requests, since 12: "That address or position, if the node has it.";
+    132 RedisRequest => RedisResponse, Requests, since 12: "A request for the report of a Redis listener, or for the position of a `SCAN` cursor.";
+    133 RedisResponse, Requests, since 12: "That report, or the position if the node has it.";
     140 LoadRequest => LoadReport, Background, since 13: "A request for the load of the shards that a node leads.";
     141 LoadReport, Background, since 13: "The size and the load of those shards, and the free space of the node.";
     170 RebuildRequest => RebuildVerdict, Background, since 15: "A node that cannot open its store asks whether its data exists elsewhere.";
@@ -150,7 +149,7 @@ kinds! {
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
-const RETIRED: &[u16] = &[40, 41, 46, 47];
+const RETIRED: &[u16] = &[40, 41, 46, 47, 56];
 
 impl Kind {
     /// Returns the kind's number on the wire.
@@ -371,7 +370,6 @@ mod tests {
         53 BootstrapStatus Requests 3
         54 BackupRequest Background 3
         55 BackupReport Background 3
-        56 ReplicaBatch Requests 4
         57 ReplicaBatchReply Requests 4
         58 HotKeysRequest Background 4
         59 HotKeysReport Background 4

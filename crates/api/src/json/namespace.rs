@@ -220,7 +220,7 @@ pub struct PurgeReply {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Policy {
-    /// The consistency mode: `eventual` or `strong`. Fixed at creation.
+    /// The consistency mode: `eventual` or `strong`. Only `ringwood namespace set --mode` changes it.
     pub mode: String,
     /// The initial shards of a strong namespace: a power of two, up to the number of partitions.
     /// The default is 1. Fixed at creation.

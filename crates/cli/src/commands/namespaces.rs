@@ -142,6 +142,8 @@ impl Namespace {
                 return change.change_mode(client, format);
             }
             Self::Promote(Promote { standbys, source }) => {
+                // With --all, each standby has its own connections.
+                crate::config::raise_file_limit();
                 let connect = |urls: &[String]| source.clone().client(target, urls);
                 return standbys.run(client, &connect, format);
             }

@@ -1,7 +1,7 @@
 //! Creates, lists, changes and drops namespaces.
 //!
-//! A standalone node changes its local catalog. In a cluster, the metadata Raft group commits the
-//! change, and the operation then waits briefly until the other nodes have applied it.
+//! Each change is a command, which [`change_metadata`] commits. In a cluster, the operation then
+//! waits briefly until the other nodes have applied it.
 //!
 //! Counters, sets and the databases of the Redis protocol have built-in namespaces, which this
 //! module creates on first use.
@@ -22,15 +22,15 @@ use ringwood_api::json::{DropReply, NamespaceList, NamespaceReply};
 use ringwood_control::topology::{Command, Generation, Home, Settings};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{
-    Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace, NodeError, Policy,
-    PolicyChange, Routing, Weakening,
+    Cluster, CommandBuilder, ConflictPolicy, Creator, DEFAULT_NAMESPACE, Mode, Namespace,
+    NodeError, Policy, PolicyChange, Routing, Weakening,
 };
 use ringwood_redis::session::Database;
 use ringwood_strong::client::Request;
 use ringwood_strong::model::Revision;
 use tokio::time::{Instant, sleep};
 
-use super::commit::{commit, wait_for_namespace, wait_for_peers};
+use super::commit::{Committed, change_metadata, wait_for_namespace};
 use super::positions::Positions;
 use super::snapshot::ClusterSnapshot;
 use crate::admission::Deadline;
@@ -38,7 +38,6 @@ use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::guard::{Guard, Risk};
-use crate::runtime::Member;
 
 pub use mode_change::ModePlan;
 pub use ringwood_api::well_known::{ETCD_NAMESPACE, SCRIPTS_NAMESPACE};
@@ -198,21 +197,11 @@ impl<'a> Namespaces<'a> {
         let sets_versions = change
             .fields()
             .any(|field| field.name == "keep_versions_seconds");
-        let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
-        let updated = match self.backend.member() {
-            None => {
-                self.change_locally(context, move || {
-                    node.namespace_admin().update(&owned_name, &change)
-                })
-                .await
-            }
-            Some(member) => {
-                let command =
-                    move |cluster: &Cluster| cluster.update_namespace(&owned_name, &change);
-                let committed = self.change_in_cluster(context, member, command).await;
-                committed.and_then(|()| self.find_committed(name))
-            }
-        };
+        let owned_name = name.to_owned();
+        let committed = self.change(context, move |commands| {
+            commands.update_namespace(&owned_name, &change)
+        });
+        let updated = committed.await.and_then(|done| self.result_of(done, name));
         if let Some(guard) = guard {
             guard.finish_if(&updated, |_| true);
         }
@@ -291,28 +280,16 @@ impl<'a> Namespaces<'a> {
         }
         let verb = if purge { "Drop and purge" } else { "Drop" };
         let deletion = Guard::report(self.backend, context, format!("{verb} of namespace {name}"));
-        let node = self.backend.node.clone();
         let owned_name = name.to_owned();
-        let id = node.namespace(name).ok().map(|namespace| namespace.id());
-        deletion.finish(match self.backend.member() {
-            None if purge => {
-                self.change_locally(context, move || node.namespace_admin().remove(&owned_name))
-                    .await
+        let id = self.backend.node.namespace(name).ok().map(|one| one.id());
+        let dropped = self.change(context, move |commands| {
+            if purge {
+                commands.drop_namespace(&owned_name)
+            } else {
+                commands.drop_to_trash(&owned_name)
             }
-            None => {
-                let dropped = self.change_locally(context, move || node.drop_locally(&owned_name));
-                dropped.await.and_then(|outcome| Ok(outcome?))
-            }
-            Some(member) => {
-                let build = if purge {
-                    Cluster::drop_namespace
-                } else {
-                    Cluster::drop_to_trash
-                };
-                let command = move |cluster: &Cluster| build(cluster, &owned_name);
-                self.change_in_cluster(context, member, command).await
-            }
-        })?;
+        });
+        deletion.finish(dropped.await.map(drop))?;
         let mut reply = DropReply {
             name: name.to_owned(),
             status: "dropped".to_owned(),
@@ -473,20 +450,11 @@ impl<'a> Namespaces<'a> {
         {
             self.record_etcd_revisions(None).await?;
         }
-        let node = self.backend.node.clone();
-        let Some(member) = self.backend.member() else {
-            return self
-                .change_locally(context, move || {
-                    node.namespace_admin().create_at(&name, policy, generation)
-                })
-                .await;
-        };
         let new_name = name.clone();
-        let command = move |cluster: &Cluster| {
-            cluster.create_namespace_at(&new_name, &policy, generation, home)
-        };
-        self.change_in_cluster(context, member, command).await?;
-        self.find_committed(&name)
+        let committed = self.change(context, move |commands| {
+            commands.create_namespace_at(&new_name, &policy, generation, home)
+        });
+        self.result_of(committed.await?, &name)
     }
 
     /// Looks up a namespace whose creation or change this request has committed.
@@ -500,33 +468,22 @@ impl<'a> Namespaces<'a> {
         })
     }
 
-    /// Changes the catalog of a standalone node, which blocks on the disk.
-    async fn change_locally<T: Send + 'static>(
+    /// Commits a change, and waits briefly until the other nodes have applied it.
+    async fn change(
         self,
         context: &RequestContext<'_>,
-        work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
-    ) -> Result<T> {
-        self.backend
-            .run_blocking(&context.deadline.restarted(), work)
-            .await
+        build: impl FnOnce(CommandBuilder<'_>) -> Result<Command, NodeError> + Send + 'static,
+    ) -> Result<Committed> {
+        let committed = change_metadata(self.backend, context, build).await?;
+        committed.wait_for_peers(self.backend).await;
+        Ok(committed)
     }
 
-    /// Builds a command from the current topology and commits it through the metadata group.
-    async fn change_in_cluster(
-        self,
-        context: &RequestContext<'_>,
-        member: &Member,
-        command: impl FnOnce(&Cluster) -> Result<Command, NodeError> + Send + 'static,
-    ) -> Result<()> {
-        let stopping = || ServiceError::new(Code::Unavailable, "this node is stopping");
-        let command = member.inspect(command).await.ok_or_else(stopping)??;
-        let context = RequestContext {
-            deadline: context.deadline.restarted(),
-            ..*context
-        };
-        let applied = commit(self.backend, &context, command).await??;
-        wait_for_peers(self.backend, applied.epoch).await;
-        Ok(())
+    /// Returns the namespace `name`, which a change has created or updated.
+    fn result_of(self, committed: Committed, name: &str) -> Result<Arc<Namespace>> {
+        committed
+            .namespace
+            .map_or_else(|| self.find_committed(name), Ok)
     }
 
     /// Returns the replication factor of the cluster, or 1 on a standalone node.

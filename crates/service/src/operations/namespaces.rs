@@ -115,10 +115,10 @@ impl Guarded<'_, Namespaces<'_>> {
     }
 
     /// Runs [`Namespaces::role`].
-    pub async fn role(self, context: &RequestContext<'_>, name: &str) -> Result<RoleReply> {
+    pub fn role(self, context: &RequestContext<'_>, name: &str) -> Result<RoleReply> {
         let target = Target::namespace(name);
         let (namespaces, pass) = self.enter(context, Operation::NamespaceRoleGet, target)?;
-        pass.finish(namespaces.role(context, name).await)
+        pass.finish(namespaces.role(name))
     }
 
     /// Runs [`Namespaces::set_role`]. The caller must be able to write all keys of the namespace.

@@ -184,8 +184,9 @@ fn standalone_node_refuses_the_cursors_of_a_lost_history() {
         let node = Server::start(&path("data"));
         write_keys(&node, 3);
         assert_reset(&node, lost, source);
+        // A standalone node drops the history of its strong namespaces in any copy, and all of it in a checkpoint.
         if source != "checkpoint" {
-            assert_continues(&node, &earlier);
+            drain(handle(&node, "eventual").changes().after(&earlier[0]));
         }
     }
 }

@@ -48,6 +48,7 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/data/policy-editor.js"
     "pages/data/policy.js"
     "pages/data/replicas.js"
+    "pages/data/role.js"
     "pages/data/set-view.js"
     "pages/data/trash.js"
     "pages/data/value-view.js"

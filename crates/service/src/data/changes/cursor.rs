@@ -149,7 +149,8 @@ impl FeedCursor {
         let content = key(secret)
             .open_in_place(nonce, Aad::empty(), content)
             .ok()?;
-        // A cursor of release 0.19.0 ends before the witness, and may have no padding to read as `None`.
+        // A cursor of release 0.19.0 has no witness. A zero byte decodes as `None`, and the cursor's own
+        // padding may be empty, so one is appended.
         let fields = [content.strip_prefix(&[FORMAT])?, &[0]].concat();
         Self::read(&mut Reader(&fields))
     }

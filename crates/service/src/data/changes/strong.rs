@@ -201,7 +201,7 @@ impl Strong<'_> {
             Code::OtherKind => not_kept(self.namespace()),
             Code::HistoryCompacted => {
                 let cause = "no longer has the changes after the cursor, because they exceed its \
-                             history or it was flushed";
+                             history, it was flushed, or its node has started from a copy";
                 start_again(Code::ChangesExpired, self.namespace(), cause)
             }
             Code::FutureRevision => {

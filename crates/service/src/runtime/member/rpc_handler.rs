@@ -256,11 +256,9 @@ impl RpcHandler for MemberRpcHandler {
     async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         match kind {
             _ if !self.node.admitted_peers().allows(from, kind) => None,
-            Kind::Replica
-            | Kind::ReplicaBatch
-            | Kind::TimedReplica
-            | Kind::TimedReplicaBatch
-            | Kind::BulkReplica => self.driver.serve_peer(from, kind, payload).await,
+            Kind::Replica | Kind::TimedReplica | Kind::TimedReplicaBatch | Kind::BulkReplica => {
+                self.driver.serve_peer(from, kind, payload).await
+            }
             // The box keeps the futures of replica requests small.
             _ => Box::pin(self.handle_other(from, kind, payload)).await,
         }
