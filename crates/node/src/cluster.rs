@@ -39,7 +39,6 @@ mod health;
 mod interface;
 mod message;
 mod moves;
-mod namespaces;
 mod outbox;
 mod peers;
 mod quotas;
@@ -490,7 +489,7 @@ impl Cluster {
     fn publish_view(&mut self) {
         debug_assert!(
             !self.cx.is_below_floor(),
-            "floor-1: an old topology is never published"
+            "upgrade-1: an old topology is never published"
         );
         if !self.protections.is_open() {
             return;

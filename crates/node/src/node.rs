@@ -6,7 +6,6 @@
 
 pub(crate) mod arrivals;
 pub(crate) mod commit;
-pub(crate) mod expiry_filters;
 mod features;
 pub(crate) mod healing_state;
 pub(crate) mod hot_cache;
@@ -41,7 +40,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_env::{Clock, Random, UnixMillis};
-use ringwood_lsm::Db;
+use ringwood_lsm::{Db, ExpiryFilter};
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::view::View;
 use ringwood_types::{Epoch, Hlc, NodeId, PartitionId};
@@ -57,7 +56,7 @@ use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
 use crate::storage::load::Loads;
-use crate::storage::{MajorityTime, PartitionStore, Rejection};
+use crate::storage::{self, MajorityTime, PartitionStore, Rejection, key_index};
 
 use arrivals::Arrivals;
 use hot_cache::HotCache;
@@ -79,6 +78,20 @@ pub(crate) const SYSTEM: &str = "system";
 pub(crate) const DATA: &str = "data";
 /// The keyspace of hints for other nodes.
 pub(crate) const HINTS: &str = "hints";
+
+/// Returns the expiry filters with which a tool must open a node's store. They keep expired
+/// versions, which the other replicas may still need.
+#[must_use]
+pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
+    let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::ReplicatedPartitions::default());
+    let counts = Arc::new(storage::IncrementIdRetention::default());
+    let index_rows = Arc::new(storage::FixedExpiry { may_forget: false });
+    BTreeMap::from([
+        (DATA.into(), filter),
+        (key_index::KEYSPACE.into(), index_rows),
+        (SYSTEM.into(), counts),
+    ])
+}
 
 /// A handle to an open node. Clones are cheap, and dropping the last one closes the node.
 ///

@@ -230,7 +230,7 @@ fn a_node_of_release_0_8_0_keeps_its_tokens_and_takes_them_into_a_cluster() {
 
 #[test]
 #[ignore = "slow"]
-fn floor_2_cluster_of_release_0_9_0_upgrades_without_a_member_and_ships_its_queues() {
+fn upgrade_2_cluster_of_release_0_9_0_upgrades_without_a_member_and_ships_its_queues() {
     let directory = tempfile::tempdir().unwrap();
     unpack("regions-0.9.0.tar.gz", directory.path());
     let peers = NODES.map(|_| free_address());

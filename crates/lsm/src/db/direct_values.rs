@@ -11,7 +11,7 @@ impl Keyspace {
     /// with direct values costs one more sync, even if it is buffered, and up to 4 KiB of padding.
     /// Select keys whose values have hundreds of KiB. `keys` must be fast, and must not use the store.
     ///
-    /// The first direct value moves the directory to format 5, which releases before 0.17.0 refuse.
+    /// The first direct value moves the directory to format 5.
     /// The choice lasts until the store is closed, and later calls do not change it. The call has no
     /// effect on a keyspace without value logs, or if the store
     /// [retains its log](crate::Options::log_len_kept) for change feeds.

@@ -48,7 +48,7 @@ pub(super) struct FeatureGate {
 }
 
 impl FeatureGate {
-    /// INVARIANT floor-2: appends the next step towards the floor, whichever members are down. This node must
+    /// INVARIANT upgrade-2: appends the next step towards the floor, whichever members are down. This node must
     /// be the leader.
     pub(super) fn raise_to_floor(cx: &mut Context, now: Time) {
         let status = cx.metadata.status();
@@ -142,7 +142,7 @@ impl FeatureGate {
         }
     }
 
-    /// INVARIANT gate-2, floor-3: raises the node format to that of the recorded version. An earlier
+    /// INVARIANT gate-2, upgrade-3: raises the node format to that of the recorded version. An earlier
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(cx: &Context) {
         let Some(topology) = cx.metadata.topology().filter(|one| !one.is_below_floor()) else {

@@ -8,7 +8,7 @@
 //! ```text
 //! ShardsRequest  empty
 //! ShardsReport   list of CopyReport, whose fields are encoded in the order of their declaration
-//!                | only if there are any, with peer protocol 16: list of group and doubtful rows
+//!                | only if there are any: list of group and doubtful rows
 //! ```
 
 pub mod growth;

@@ -23,7 +23,6 @@ impl AdmittedPeers {
         let carries_data = matches!(
             kind,
             Kind::Replica
-                | Kind::ReplicaBatch
                 | Kind::TimedReplica
                 | Kind::TimedReplicaBatch
                 | Kind::BulkReplica

@@ -29,9 +29,8 @@ use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
 use crate::identity::{DIRECTORY_KEY, Identity, new_cluster_id};
 use crate::metadata::Metadata;
-use crate::node::SYSTEM;
 use crate::node::registers::mark_offline_loss;
-use crate::offline::reset_clock::expiry_filters;
+use crate::node::{SYSTEM, expiry_filters};
 use crate::offline::splits;
 use crate::storage::catalog::Catalog;
 

@@ -9,28 +9,11 @@
 //!
 //! It also drops the key indexes, because they may lack a key that the reset makes visible again.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use ringwood_lsm::{ClockReset, Db, Error, ExpiryFilter, Options};
+use ringwood_lsm::{ClockReset, Db, Error, Options};
 
 use crate::error::OpenError;
-use crate::node::{DATA, HINTS, SYSTEM};
+use crate::node::{HINTS, SYSTEM, expiry_filters};
 use crate::storage::{self, key_index};
-
-/// Returns the expiry filters with which a tool must open a node's store. They keep expired
-/// versions, which the other replicas may still need.
-#[must_use]
-pub fn expiry_filters() -> BTreeMap<String, Arc<dyn ExpiryFilter>> {
-    let filter: Arc<dyn ExpiryFilter> = Arc::new(storage::ReplicatedPartitions::default());
-    let counts = Arc::new(storage::IncrementIdRetention::default());
-    let index_rows = Arc::new(storage::FixedExpiry { may_forget: false });
-    BTreeMap::from([
-        (DATA.into(), filter),
-        (key_index::KEYSPACE.into(), index_rows),
-        (SYSTEM.into(), counts),
-    ])
-}
 
 /// Durably sets the time of a node's data directory back to the system clock. No process may have
 /// the directory open. See [`ringwood_lsm::reset_clock`] for the effect on keys with a TTL.

@@ -137,8 +137,7 @@ pub(super) async fn perform_observed_handshake(
 /// Tokio runs a newly woken task next. Without the yield, the requests that one log sync completes
 /// would each be sent with a separate system call. A message that is a batch already does not wait.
 pub(super) async fn yield_for_batching(first: &Head) {
-    const BATCHES: [Kind; 4] = [
-        Kind::ReplicaBatch,
+    const BATCHES: [Kind; 3] = [
         Kind::TimedReplicaBatch,
         Kind::ReplicaBatchReply,
         Kind::Strong,

@@ -42,8 +42,11 @@ const LOGS_UNDO: u8 = 4;
 const OPTIMISTIC: u8 = 16;
 /// These flags permit long elements (8) and annotated heads (128). A leader with peer protocol 17 needs them,
 /// and also the `true` after the limit for strings, which permits joined strings. The reader ignores all three.
-const ALWAYS_SET: u8 = 8 | 128;
-const ALL_FLAGS: u8 = READ_ONLY | HAS_STRING_LIMIT | LOGS_UNDO | OPTIMISTIC | ALWAYS_SET;
+///
+/// They accompany that limit, which the accepting node sets last. The encoding of a program without it is part of
+/// the stored fingerprint of an idempotency key, and must never change.
+const PERMISSIONS: u8 = 8 | 128;
+const ALL_FLAGS: u8 = READ_ONLY | HAS_STRING_LIMIT | LOGS_UNDO | OPTIMISTIC | PERMISSIONS;
 
 impl Encoded for Program {
     fn write(&self, to: &mut Writer) {
@@ -51,9 +54,8 @@ impl Encoded for Program {
         self.shard.write(to);
         self.code.write(to);
         to.u8(u8::from(self.is_read_only) * READ_ONLY
-            + u8::from(has_limit) * HAS_STRING_LIMIT
+            + u8::from(has_limit) * (HAS_STRING_LIMIT | PERMISSIONS)
             + u8::from(self.logs_undo) * LOGS_UNDO
-            + ALWAYS_SET
             + u8::from(self.is_optimistic) * OPTIMISTIC);
         (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
         if has_limit {
@@ -106,4 +108,27 @@ impl Program {
 /// Returns the encoded size of the code or the output of a program, in bytes.
 pub(crate) fn parts_len(parts: &[Bytes]) -> usize {
     parts.iter().map(|part| size_of::<u32>() + part.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A retry that another release receives must have the fingerprint of the first attempt.
+    #[test]
+    fn new_program_keeps_the_encoding_of_stored_fingerprints() {
+        let shard = ShardId::default();
+        let code = vec![Bytes::from_static(b"code")];
+        let mut expected = Writer::new();
+        shard.write(&mut expected);
+        code.write(&mut expected);
+        let flags = 0;
+        expected.u8(flags);
+        let commands = 1_u32;
+        let limits = (u64::MAX, None::<u64>);
+        (commands, limits).write(&mut expected);
+
+        let program = Program::new(shard, code, false);
+        assert_eq!(program.to_vec(), expected.as_slice());
+    }
 }

@@ -19,7 +19,7 @@ use crate::support::{Server, must};
 
 #[test]
 #[ignore = "slow"]
-fn floor_2_stopped_cluster_of_release_0_18_0_upgrades_without_its_dead_member() {
+fn upgrade_2_stopped_cluster_of_release_0_18_0_upgrades_without_its_dead_member() {
     let directory = tempfile::tempdir().unwrap();
     let (nodes, peers) = start_survivors("killed-0.18.0.tar.gz", directory.path());
     // The hold at 0.18.0 is lifted, and the dead member keeps the cluster at the floor.

@@ -99,7 +99,7 @@ impl Encoded for StatusResponse {
         self.watermark.write(to);
         self.peer_watermark.write(to);
         self.active_members.write(to);
-        // Earlier releases reject trailing bytes.
+        // The flag is omitted unless it is set.
         if self.must_deliver_intents {
             true.write(to);
         }

@@ -10,8 +10,7 @@ use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
 use crate::identity::{Identity, NodeFormat};
 use crate::metadata::Metadata;
-use crate::node::SYSTEM;
-use crate::offline::reset_clock::expiry_filters;
+use crate::node::{SYSTEM, expiry_filters};
 
 /// Returns the addresses of the other members, if the store belongs to a member that has not reached the floor.
 /// Returns `None` for any other store. Changes no data, and blocks on disk I/O.
@@ -37,6 +36,10 @@ pub fn peers_of_old_member(engine: &Options) -> Result<Option<Vec<String>>, Open
         let members = BootstrapState::load(&system)?.map(|state| state.members);
         return Ok(members.map(|all| all.into_iter().map(|(_, address)| address).collect()));
     };
+    // A crash can come between the raise of the cluster and that of the node format.
+    if !topology.is_below_floor() {
+        return Ok(None);
+    }
     let peers =
         (topology.nodes()).filter(|one| one.id != identity.node && one.state != NodeState::Removed);
     Ok(Some(peers.map(|one| one.peer_address.clone()).collect()))

@@ -16,10 +16,10 @@
 //! `hold` is the upgrade hold of a standalone node, which keeps it at the formats of the previous release.
 //!
 //! # Invariants
-//! - `floor-1`: no node serves by a topology whose protocol is below the floor.
-//! - `floor-2`: the raise to the floor needs only a majority of the voters. A member that is down cannot
+//! - `upgrade-1`: no node serves by a topology whose protocol is below the floor.
+//! - `upgrade-2`: the raise to the floor needs only a majority of the voters. A member that is down cannot
 //!   serve with an earlier release afterwards, because it must register its boot with that majority.
-//! - `floor-3`: a member's node format reaches the floor only after its cluster has. Until then, the
+//! - `upgrade-3`: a member's node format reaches the floor only after its cluster has. Until then, the
 //!   earlier release can open its store.
 
 mod hold;

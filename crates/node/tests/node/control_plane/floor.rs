@@ -16,7 +16,7 @@ const OLD: Release = Release::of(16);
 const FLOOR: Release = Release::of(FLOOR_PROTOCOL);
 
 #[test]
-fn floor_1_member_serves_only_after_its_cluster_is_raised() {
+fn upgrade_1_member_serves_only_after_its_cluster_is_raised() {
     for is_hold_configured in [false, true] {
         let mut world = world_with_empty_disk();
         found_old_cluster(&world);

@@ -161,7 +161,8 @@ impl Joining {
             founders: None,
             opened: None,
         };
-        if !is_new {
+        // The check replays the write-ahead log, which would double the time of a start after a crash.
+        if !is_new && !joining.file.is_known_to_be_upgraded() {
             floor::check_store(&store.engine, &joining.peer_config(None, None, 1)).await?;
         }
         if discovers && !progress.is_complete() {

@@ -70,7 +70,6 @@ impl ReplicationDriver {
                 Box::pin(self.serve_one(from, request.into_owned(), Some(terms))).await
             }
             Kind::BulkReplica => Box::pin(self.serve_bulk(from, decode(payload)?)).await,
-            Kind::ReplicaBatch => self.serve_batch(from, decode(payload)?, &[]).await.to_vec(),
             Kind::TimedReplicaBatch => {
                 let TimedBatch { terms, batch } = decode(payload)?;
                 (self.serve_batch(from, batch.into_owned(), &terms).await).to_vec()

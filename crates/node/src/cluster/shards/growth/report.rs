@@ -65,12 +65,11 @@ pub enum Division {
     Unknown,
     /// The search found no boundary between two routing groups.
     Impossible,
-    /// The shard stores no keys and no idempotency records, so it can merge. This needs protocol 14.
+    /// The shard stores no keys and no idempotency records, so it can merge.
     Empty,
-    /// The node has no room for further former shards. It reports this unasked, from protocol 14 on.
+    /// The node has no room for further former shards. It reports this unasked.
     NoRoom,
-    /// The request did not ask for them, and a split would make many requests slower. This needs
-    /// protocol 15.
+    /// The request did not ask for them, and a split would make many requests slower.
     Coupled,
     /// The shard can split.
     At {

@@ -327,7 +327,7 @@ fn write_draft(draft: &Draft, to: &mut Writer) {
         to.u64(intent.nonce.get());
         intent.time.write(to);
     }
-    // Earlier releases know only the tags 0 and 1. A write to a counter never has `replaces_all`.
+    // The tags 0 and 1 are the values of `replaces_all`. A write to a counter never has `replaces_all`.
     match &draft.counter {
         None => to.bool(draft.replaces_all),
         Some(CounterDraft::Join(read)) => {

@@ -7,7 +7,7 @@
 //! ```
 //! A response of length 0 asks the coordinator to send that request alone.
 
-use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
+use ringwood_wire::{Encoded, Reader, Writer};
 
 use super::super::message::{PeerReply, PeerRequest, ReplicaRequest};
 use crate::identity::watermark::DurableWatermark;
@@ -69,12 +69,6 @@ pub(super) fn classify(request: &PeerRequest) -> Option<(Class, usize)> {
         _ => return None,
     };
     (len <= BATCH_LEN).then_some((class, OVERHEAD + len))
-}
-
-impl RpcRequest for RequestBatch {
-    type Answer = ReplyBatch;
-    const KIND: Kind = Kind::ReplicaBatch;
-    const ANSWER: Kind = Kind::ReplicaBatchReply;
 }
 
 impl Encoded for RequestBatch {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use ringwood_control::topology::FLOOR_PROTOCOL;
 use ringwood_env::SystemRandom;
 use ringwood_lsm::Options;
 use ringwood_node::rebuild_obstacle;
@@ -270,5 +271,6 @@ fn membership(member: &Member) -> Option<Membership> {
             .take(PEERS_MAX)
             .map(|one| one.peer_address.clone())
             .collect(),
+        protocol: Some(view.protocol()).filter(|&protocol| protocol > FLOOR_PROTOCOL),
     })
 }

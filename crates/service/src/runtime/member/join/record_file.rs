@@ -8,7 +8,8 @@
 //! The file `BOOTSTRAP` in the data directory: `format u8 = 1 | Record | flag, [BootstrapState]`.
 //! The join response has a secret, so an encrypted node writes `format u8 = 2 | sealed bytes of
 //! format 1`, with its master key. A plain node writes
-//! `format u8 = 3 | XXH3 u64 | bytes of format 1`. The file `MEMBER` has that envelope around a [`Membership`].
+//! `format u8 = 3 | XXH3 u64 | bytes of format 1`. The file `MEMBER` has that envelope around
+//! `cluster | node | name | list of peers | [protocol u16]` ([`Membership`]).
 //! The empty file `NEW_CLUSTER` permits a node without seeds to found a cluster alone.
 
 use std::io::{self, ErrorKind};
@@ -16,11 +17,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringwood_control::bootstrap::{Phase, Record};
+use ringwood_control::topology::FLOOR_PROTOCOL;
 use ringwood_env::{Disk, DiskLock, OpenMode};
 use ringwood_lsm::{Encryption, EncryptionKey, Options};
 use ringwood_node::BootstrapState;
 use ringwood_types::{ClusterId, NodeId};
-use ringwood_wire::{Encoded, encoded_fields};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::JoinError;
@@ -63,14 +65,35 @@ pub(super) struct Membership {
     pub(super) name: String,
     /// The peer addresses of some other members.
     pub(super) peers: Vec<String>,
+    /// The peer protocol that the cluster has recorded. It is absent while a rollback to 0.19.0 is possible,
+    /// because that release cannot read it.
+    pub(super) protocol: Option<u16>,
 }
 
-encoded_fields!(Membership {
-    cluster,
-    node,
-    name,
-    peers
-});
+impl Encoded for Membership {
+    fn write(&self, to: &mut Writer) {
+        self.cluster.write(to);
+        self.node.write(to);
+        self.name.write(to);
+        self.peers.write(to);
+        if let Some(protocol) = self.protocol {
+            to.u16(protocol);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            cluster: Encoded::read(from)?,
+            node: Encoded::read(from)?,
+            name: Encoded::read(from)?,
+            peers: Encoded::read(from)?,
+            protocol: match from.is_empty() {
+                true => None,
+                false => Some(from.u16()?),
+            },
+        })
+    }
+}
 
 impl Progress {
     /// Returns whether the node can create its store.
@@ -153,6 +176,12 @@ impl RecordFile {
     /// Reads the membership. A missing or damaged file gives `None`.
     pub(super) fn load_membership(&self) -> Option<Membership> {
         Membership::decode(checked(&self.read_bytes(MEMBER_NAME).ok()?)?).ok()
+    }
+
+    /// Returns whether the membership shows that the cluster has reached the floor. This does not open the store.
+    pub(super) fn is_known_to_be_upgraded(&self) -> bool {
+        let protocol = self.load_membership().and_then(|known| known.protocol);
+        protocol.is_some_and(|protocol| protocol >= FLOOR_PROTOCOL)
     }
 
     /// Durably replaces the membership, unless it is stored already. This waits for the disk.
@@ -268,6 +297,25 @@ mod tests {
             disk: Arc::new(disk.clone()),
             directory: "volume/data".into(),
             keys: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_a_membership_with_a_protocol_shows_a_finished_upgrade() {
+        let file = file_on(&FaultyDisk::new(1));
+        let _lock = file.lock().unwrap();
+        assert!(!file.is_known_to_be_upgraded());
+        for protocol in [None, Some(FLOOR_PROTOCOL + 1)] {
+            let membership = Membership {
+                cluster: ClusterId::new(1),
+                node: NodeId::new(7),
+                name: "n1".to_owned(),
+                peers: vec!["n2:7401".to_owned()],
+                protocol,
+            };
+            file.store_membership(&membership).unwrap();
+            assert_eq!(file.load_membership(), Some(membership));
+            assert_eq!(file.is_known_to_be_upgraded(), protocol.is_some());
         }
     }
 
