@@ -240,10 +240,13 @@ impl Namespace {
         self.status.is_rerouted.load(Ordering::Acquire)
     }
 
-    /// Returns whether a namespace with a storage quota stores chunks of large values, on any node.
+    /// Returns whether the chunks of large values, on all nodes, take more than a thousandth of the storage quota.
+    ///
+    /// The position of a feeder is stored among the chunks, and stays after a promotion. Its few kilobytes must
+    /// not make eviction read all keys of a cache again and again, in search of large values.
     #[must_use]
     pub fn has_chunks(&self) -> bool {
-        self.paired_bytes.bytes() > 0
+        self.paired_bytes.bytes() > self.policy.bytes_max.unwrap_or(0) / 1000
     }
 
     /// Returns the only kind of handle that accepts a manifest. It is exempt from the rate limit.

@@ -116,9 +116,14 @@ pub fn has_expiring_fields(kind: Kind, head: &Bytes) -> bool {
             .is_ok_and(|hash| hash.has_expiring_fields())
 }
 
-/// Returns whether `head` is well-formed. The rows to which it refers are checked when they are read.
-pub(crate) fn is_valid_head(shape: Shape, head: &Bytes) -> bool {
-    Collection::open(shape, head, rows::NoRows).is_ok()
+/// Returns whether `head` is well-formed, and can belong to rows of `rows_len` bytes. The rows themselves are
+/// checked when they are read.
+pub(crate) fn is_valid_head(shape: Shape, head: &Bytes, rows_len: u64) -> bool {
+    // Every entry occupies some bytes. Without this bound, a few rows that name one child many times
+    // could stand for billions of elements.
+    let entries_max = rows_len.saturating_add(head.len() as u64);
+    Collection::open(shape, head, rows::NoRows)
+        .is_ok_and(|opened| opened.members.root.len() + opened.scores.root.len() <= entries_max)
 }
 
 impl Shape {

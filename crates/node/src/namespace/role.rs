@@ -114,8 +114,8 @@ impl Namespace {
         })
     }
 
-    /// INVARIANT role-1: returns the `present` policy of the namespace `id` with `role`, if this handle has
-    /// that namespace and its term.
+    /// INVARIANT role-1: returns the policy that follows `present` and has `role`. Fails unless this handle
+    /// belongs to the namespace `id`, and has the term of `present`.
     pub(crate) fn next_term(
         &self,
         id: NamespaceId,
@@ -181,7 +181,7 @@ impl Namespace {
         self.status.term.store(self.policy.term, Ordering::Release);
     }
 
-    /// Returns the error of a write that the term of this handle has not outlasted.
+    /// Returns the error of a write that was refused because the term of this handle has ended.
     #[cold]
     pub(crate) fn term_ended(&self) -> NodeError {
         match self.writer {

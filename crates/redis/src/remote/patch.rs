@@ -304,7 +304,8 @@ fn check_header(
 ) -> Result<(), Error> {
     let malformed = || Error::invalid("the header of the patch is malformed, or lacks its rows");
     if let Some(shape) = Shape::of(patch.kind) {
-        return (is_valid_head(shape, &patch.header).then_some(())).ok_or_else(malformed);
+        let is_valid = is_valid_head(shape, &patch.header, patch.rows_len);
+        return is_valid.then_some(()).ok_or_else(malformed);
     }
     let header = Chunked::decode(&patch.header).ok();
     let header = header.filter(|header| header.len as u64 >= string_len);

@@ -21,6 +21,7 @@ use crate::commit::Committer;
 use crate::format::{ChangeKey, ChangeRow, Effect, Effects};
 use crate::model::{
     OpResult, Operation, Program, ReadMode, Record, Transaction, Usage, Verdict, limits,
+    validate_key,
 };
 use crate::program::PlainPut;
 
@@ -166,7 +167,7 @@ fn put_of_program(turn: &Turn<'_>, program: &Program) -> Option<PlainPut> {
         return None;
     }
     let put = turn.context.interpreter.as_plain_put(&program.code)?;
-    let is_valid = (1..=limits::KEY_LEN_MAX).contains(&put.key.len())
+    let is_valid = validate_key(&put.key).is_ok()
         && put.value.len() as u64 <= program.value_len_max
         && turn.sharding.of_key(&put.key) == turn.shard;
     is_valid.then_some(put)

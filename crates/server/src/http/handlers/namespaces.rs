@@ -130,11 +130,12 @@ async fn update(call: &mut Call<'_>) -> Result<FullResponse> {
     ))
 }
 
+#[allow(clippy::unused_async, reason = "every handler is async")]
 async fn role(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let namespaces = call.app.service.namespaces();
-    Ok(json::ok(&namespaces.role(&call.context, &name).await?))
+    Ok(json::ok(&namespaces.role(&call.context, &name)?))
 }
 
 async fn set_role(call: &mut Call<'_>) -> Result<FullResponse> {

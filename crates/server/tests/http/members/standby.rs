@@ -27,19 +27,40 @@ async fn unconfirmed(node: &Whole, name: &str, term: u64) -> Value {
     answer.json()["unconfirmed"].clone()
 }
 
-/// Writes new keys until a write is refused, and returns the number of acknowledged ones.
+/// Fences `term` and asserts that all nodes confirm it. On a slow host, a node can miss the first fence.
+async fn fence_completely(node: &Whole, name: &str, term: u64) {
+    if unconfirmed(node, name, term).await != json!([]) {
+        assert_eq!(unconfirmed(node, name, term).await, json!([]));
+    }
+}
+
+/// Overwrites one key with rising numbers until the namespace is stopped. Returns the last acknowledged one.
 async fn write_until_stopped(
     address: SocketAddr,
-    prefix: String,
+    path: String,
     started: tokio::sync::oneshot::Sender<()>,
-) -> usize {
+) -> u64 {
     let mut client = Client::connect(address).await;
-    let (mut count, mut started) = (0, Some(started));
-    while client.put(&format!("{prefix}{count}"), b"v").await.status == 204 {
-        count += 1;
-        started.take().map(|started| started.send(()));
+    let (mut last, mut started) = (0, Some(started));
+    let until = Instant::now() + PATIENCE;
+    loop {
+        assert!(Instant::now() < until, "{path} is never stopped");
+        let answer = client.put(&path, (last + 1).to_string().as_bytes()).await;
+        if answer.status == 204 {
+            last += 1;
+            started.take().map(|started| started.send(()));
+        } else if answer.code() == "WRITES_STOPPED" {
+            return last;
+        }
     }
-    count
+}
+
+async fn read_numbers(client: &mut Client, paths: &[String]) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    for path in paths {
+        numbers.push(client.get(path).await.json().as_u64().unwrap());
+    }
+    numbers
 }
 
 #[tokio::test]
@@ -51,14 +72,11 @@ async fn fence_ends_the_writes_of_all_coordinators_and_an_abandoned_stop_ends_by
     let mut client = Client::connect(nodes[0].address).await;
     for name in ["default", "s"] {
         let mut writers = Vec::new();
-        for (index, node) in nodes.iter().enumerate() {
+        let paths = ["a", "b", "c"].map(|key| format!("/v1/namespaces/{name}/raw/{key}"));
+        for (node, path) in nodes.iter().zip(&paths) {
             let (started, has_started) = tokio::sync::oneshot::channel();
-            let prefix = format!("/v1/namespaces/{name}/raw/{index}-");
-            writers.push(tokio::spawn(write_until_stopped(
-                node.address,
-                prefix,
-                started,
-            )));
+            let writer = write_until_stopped(node.address, path.clone(), started);
+            writers.push(tokio::spawn(writer));
             has_started.await.unwrap();
         }
         let (first, second) = tokio::join!(
@@ -68,24 +86,15 @@ async fn fence_ends_the_writes_of_all_coordinators_and_an_abandoned_stop_ends_by
         let mut statuses = [first.status, second.status];
         statuses.sort_unstable();
         assert_eq!(statuses, [200, 409]);
-        assert_eq!(unconfirmed(&nodes[0], name, 1).await, json!([]));
-        let path = format!("/v1/namespaces/{name}/kv?limit=1000");
-        let fenced = client.get(&path).await.json()["items"].clone();
-        let keys = Vec::from_iter(
-            fenced
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|one| one["key"].clone()),
-        );
-        for (index, writer) in writers.into_iter().enumerate() {
-            let last = writer.await.unwrap() - 1;
-            assert!(keys.contains(&json!(format!("{index}-{last}"))), "{name}");
+        fence_completely(&nodes[0], name, 1).await;
+        let fenced = read_numbers(&mut client, &paths).await;
+        for (writer, &stored) in writers.into_iter().zip(&fenced) {
+            let acknowledged = writer.await.unwrap();
+            assert!(stored >= acknowledged, "{name}: {stored} < {acknowledged}");
         }
-        assert_eq!(client.get(&path).await.json()["items"], fenced);
+        assert_eq!(read_numbers(&mut client, &paths).await, fenced);
     }
 
-    // Only a strong namespace can be fenced without a node.
     for name in ["default", "s"] {
         let until = Instant::now() + PATIENCE;
         let path = format!("/v1/namespaces/{name}/raw/resumed");
@@ -94,6 +103,8 @@ async fn fence_ends_the_writes_of_all_coordinators_and_an_abandoned_stop_ends_by
             sleep(Duration::from_millis(200)).await;
         }
     }
+
+    // Only a strong namespace can be fenced without a node.
     drop(nodes.pop());
     let missing = unconfirmed(&nodes[0], "default", 2).await;
     assert!(

@@ -13,6 +13,7 @@ use ringwood_backup::ledger::{Ledger, Work};
 use ringwood_control::topology::{Feature, Generation, Refused, Trash};
 use ringwood_node::{Namespace, NodeError, Policy, PolicyChange, StagingRequest, Swap};
 
+use super::roles::describe_role;
 use super::{Namespaces, SCRIPTS_NAMESPACE};
 use crate::admin::{ClusterSnapshot, wait_for_peers};
 use crate::backup::LedgerRegister;
@@ -64,11 +65,7 @@ impl Namespaces<'_> {
         let copy_name = copy_name(&source);
         let copy = self.backend.node.namespace(&copy_name).ok();
         if let Some(copy) = &copy {
-            check_copy(
-                &self.describe(context, copy).await,
-                &described,
-                &copy_policy,
-            )?;
+            check_copy(copy, &self.uid(&source), &copy_policy)?;
         }
         let trash = ClusterSnapshot::take(self.backend).await?.topology.trash();
         if trash.entries.len() >= Trash::ENTRIES_MAX {
@@ -161,27 +158,13 @@ impl Namespaces<'_> {
         name: &str,
         body: &SwapBody,
     ) -> Result<Swap> {
-        let ended = || {
-            let detail = format!(
-                "the term of namespace {name:?} or of its copy has ended, so this request changed nothing"
-            );
-            ServiceError::new(Code::TermEnded, detail)
-        };
-        let present = self.role(context, name).await?;
-        if present.current != body.source {
-            return Err(ended());
-        }
-        let source = self.resolve(Some(name))?;
-        let copy = self.resolve(Some(&copy_name(&source)))?;
-        let described = self.describe(context, &copy).await;
-        let is_in_term =
-            described.uid.as_ref() == Some(&body.copy.uid) && described.term == body.copy.term;
-        if !is_in_term || self.uid(&source) != body.source.uid {
-            return Err(ended());
-        }
+        let source = self.await_term(context, name, &body.source).await?;
+        let copy_name = copy_name(&source);
+        let copy = self.await_term(context, &copy_name, &body.copy).await?;
         let successor = body.copy.clone();
-        let is_complete = copy_of(&described, &body.source.uid).is_some_and(|one| !one.is_loading);
-        if present.role != (NamespaceRole::Stopped { successor }) || !is_complete {
+        let is_stopped = role_of(&source) == NamespaceRole::Stopped { successor };
+        let is_complete = copy_of(&copy, &body.source.uid).is_some_and(|one| !one.is_loading);
+        if !is_stopped || !is_complete {
             let detail = "a swap needs a complete copy, and a source that is stopped for it; nothing was changed";
             return Err(ServiceError::new(Code::ClusterRefused, detail));
         }
@@ -214,19 +197,15 @@ fn check_source(source: &NamespaceReply<Policy>, mode: &str) -> Result<()> {
 }
 
 /// Checks that an existing namespace is the copy that this request would create.
-fn check_copy(
-    copy: &NamespaceReply<Policy>,
-    source: &NamespaceReply<Policy>,
-    wanted: &Policy,
-) -> Result<()> {
-    let is_copy = copy_of(copy, source.uid.as_deref().unwrap_or_default()).is_some();
+fn check_copy(copy: &Namespace, source_uid: &str, wanted: &Policy) -> Result<()> {
+    let is_copy = copy_of(copy, source_uid).is_some();
     let layout = |policy: &Policy| (policy.mode, policy.auto_split, policy.routing);
-    if is_copy && layout(&copy.policy) == layout(wanted) {
+    if is_copy && layout(copy.policy()) == layout(wanted) {
         return Ok(());
     }
     let detail = format!(
         "the change needs the name {:?} for its copy, but that namespace {}; drop it first",
-        copy.name,
+        copy.name(),
         if is_copy {
             "is a copy with other shards"
         } else {
@@ -237,12 +216,16 @@ fn check_copy(
 }
 
 /// Returns the source of `copy`, if a change of mode fills it from the namespace with this uid.
-fn copy_of<'a>(copy: &'a NamespaceReply<Policy>, uid: &str) -> Option<&'a Following> {
-    let NamespaceRole::Standby(following) = &copy.role else {
+fn copy_of(copy: &Namespace, uid: &str) -> Option<Following> {
+    let NamespaceRole::Standby(following) = role_of(copy) else {
         return None;
     };
     (following.feeder == Feeder::ModeChange && following.uid.as_deref() == Some(uid))
         .then_some(following)
+}
+
+fn role_of(namespace: &Namespace) -> NamespaceRole {
+    describe_role(&namespace.policy().role)
 }
 
 fn copy_name(source: &Namespace) -> String {

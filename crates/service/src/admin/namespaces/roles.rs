@@ -13,7 +13,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{FenceBody, FenceReply, NamespaceRole, RoleBody, RoleReply, TermId};
 use ringwood_control::topology::Feature;
 use ringwood_node::{
-    Cluster, Namespace, NodeError, ReplicaFence, RoleRefusal, StoredRole, TermReport, TermRequest,
+    Namespace, NodeError, ReplicaFence, RoleRefusal, StoredRole, TermReport, TermRequest,
 };
 use ringwood_strong::model::Error;
 use ringwood_types::NodeId;
@@ -42,8 +42,8 @@ impl Namespaces<'_> {
     /// Returns the handle through which `caller` reads and writes the data of `namespace`.
     ///
     /// # Errors
-    /// `NAMESPACE_LOADING` for an ordinary client. For a feeder, `TERM_ENDED`, or `UNAVAILABLE` if this node
-    /// has not applied its term.
+    /// `NAMESPACE_LOADING` for an ordinary client. A feeder gets `TERM_ENDED`, or `UNAVAILABLE` from a
+    /// member that has not applied its term yet.
     #[inline]
     pub fn admit(self, caller: &Caller, namespace: Arc<Namespace>) -> Result<Arc<Namespace>> {
         caller.set_namespace(namespace.id());
@@ -73,7 +73,9 @@ impl Namespaces<'_> {
         namespace: &Namespace,
         term: &TermId,
     ) -> Result<Arc<Namespace>, NodeError> {
-        if term.uid != self.uid(namespace) {
+        // A standalone node never lags. If it lacks the term, it has started from an older copy of its directory.
+        let is_lost = term.term > namespace.policy().term && self.backend.member().is_none();
+        if is_lost || term.uid != self.uid(namespace) {
             return Err(RoleRefusal::TermEnded.of(namespace.name()));
         }
         namespace.for_feeder(term.term).map(Arc::new)
@@ -83,16 +85,15 @@ impl Namespaces<'_> {
     ///
     /// # Errors
     /// `NAMESPACE_NOT_FOUND` or `UPGRADE_REQUIRED`.
-    pub async fn role(self, context: &RequestContext<'_>, name: &str) -> Result<RoleReply> {
+    pub fn role(self, name: &str) -> Result<RoleReply> {
         self.backend.node.require(Feature::Standbys)?;
         let namespace = self.resolve(Some(name))?;
-        let described = self.describe(context, &namespace).await;
         Ok(RoleReply {
             current: TermId {
                 uid: self.uid(&namespace),
-                term: described.term,
+                term: namespace.policy().term,
             },
-            role: described.role,
+            role: describe_role(&namespace.policy().role),
         })
     }
 
@@ -127,13 +128,10 @@ impl Namespaces<'_> {
     ) -> Result<()> {
         loop {
             let (namespace, role) = (Arc::clone(namespace), role.clone());
-            let Some(member) = self.backend.member() else {
-                let node = self.backend.node.clone();
-                let change = move || node.namespace_admin().change_role(&namespace, role);
-                return self.change_locally(context, change).await.map(drop);
-            };
-            let command = move |cluster: &Cluster| cluster.change_role(&namespace, role);
-            match self.change_in_cluster(context, member, command).await {
+            let changed = self.change(context, move |commands| {
+                commands.change_role(&namespace, role)
+            });
+            match changed.await {
                 // The next attempt finds out whether that change was one of the role.
                 Err(error)
                     if error.code() == Code::ChangedMeanwhile
@@ -141,7 +139,7 @@ impl Namespaces<'_> {
                 {
                     sleep(POLL_INTERVAL).await;
                 }
-                result => return result,
+                result => return result.map(drop),
             }
         }
     }
@@ -170,7 +168,7 @@ impl Namespaces<'_> {
     }
 
     /// Returns the namespace `name` in the term `expected`. Another node may have started that term a moment ago.
-    async fn await_term(
+    pub(super) async fn await_term(
         self,
         context: &RequestContext<'_>,
         name: &str,
@@ -180,9 +178,6 @@ impl Namespaces<'_> {
         let until = (Instant::now() + TERM_WAIT_MAX).min(context.deadline.expires_at());
         loop {
             match self.in_term(&*self.resolve(Some(name))?, expected) {
-                Err(error) if error.retryable() && self.backend.member().is_none() => {
-                    return Err(RoleRefusal::TermEnded.of(name).into());
-                }
                 Err(error) if error.retryable() && Instant::now() < until => {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -229,7 +224,8 @@ impl Namespaces<'_> {
         if self.backend.member().is_none() {
             let node = node.clone();
             let confirm = move || node.confirm_term(&request);
-            let report = self.change_locally(context, confirm).await?;
+            let deadline = context.deadline.restarted();
+            let report = self.backend.run_blocking(&deadline, confirm).await?;
             return match report.is_closed {
                 true => Ok(Vec::new()),
                 false => Err(NodeError::NoView.into()),
@@ -246,7 +242,7 @@ impl Namespaces<'_> {
             let reports = reports.filter_map(|(node, report)| Some((node, report?)));
             fence.on_round(&view, &BTreeMap::from_iter(reports));
             rounds += 1;
-            // Every fence needs two rounds.
+            // The first round only closes the nodes, so no fence is complete before the second.
             if rounds == 1 {
                 continue;
             }

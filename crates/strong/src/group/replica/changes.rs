@@ -15,7 +15,7 @@ use super::super::job::{Done, Job};
 use super::{Replica, Turn};
 use crate::format::{BackupHold, Command, Effect, Effects, Slot, Table, moved_collection};
 use crate::log::{self, Store};
-use crate::model::{CollectionId, Error, LoggedChanges, Revision};
+use crate::model::{CollectionId, Error, LoggedChanges, Revision, is_scratch_key};
 use crate::shard::{Barrier, RequestId, ShardResponse};
 
 /// The bytes of the log that one job reads.
@@ -111,6 +111,8 @@ fn read(
         changes.has_unlisted |= effects.keeps_load();
         for effect in effects.changes {
             match effect {
+                // INVARIANT scratch-2
+                Effect::Put { key, .. } | Effect::Delete { key, .. } if is_scratch_key(&key) => {}
                 Effect::Put { key, .. } | Effect::Delete { key, .. } => drop(keys.insert(key)),
                 Effect::Row {
                     table: Table::Elements,

@@ -123,7 +123,7 @@ struct ShardStore<'r, 'a> {
     first_key: Option<Bytes>,
     keys_visited: usize,
     counts_uses: bool,
-    /// The scratch key that the program may create.
+    /// The only scratch key that the program may read and write.
     scratch: Option<Bytes>,
     /// The stored elements that a writing program has read last. A write needs their sizes again.
     /// They are found by the hash of their row key.
@@ -482,6 +482,10 @@ impl ShardStore<'_, '_> {
     ) -> Result<Option<T>, Halt> {
         let environment = &self.draft.environment;
         if !(1..=limits::KEY_LEN_MAX).contains(&key.len()) {
+            return Ok(None);
+        }
+        // INVARIANT scratch-2: a command could otherwise rename an unfinished copy, or remove its expiry.
+        if is_scratch_key(key) && self.scratch.as_ref() != Some(key) {
             return Ok(None);
         }
         // The second test is for a retired shard, whose snapshots can still be read.

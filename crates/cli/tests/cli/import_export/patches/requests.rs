@@ -77,8 +77,17 @@ fn patch_1_a_missed_patch_is_refused_and_pieces_stay_hidden() {
     let changes = pair.send("POST", "to/changes", &json!({ "cursor": cursor }));
     assert_eq!(changes.1["events"], json!([]));
     let scratch = b"list\0\xffringwood copy\xfe";
-    let put = pair.to.call_bytes(&[&b"SET"[..], scratch, b"v"]).unwrap();
-    assert!(put.is_error(), "scratch-2: {put:?}");
+    let unused = b"other\0\xffringwood copy\xfe";
+    for command in [
+        [&b"SET"[..], scratch, b"v"],
+        [&b"SET"[..], unused, b"v"],
+        [&b"RENAME"[..], scratch, b"visible"],
+    ] {
+        let reply = pair.to.call_bytes(&command).unwrap();
+        assert!(reply.is_error(), "scratch-2: {reply:?}");
+    }
+    let persisted = pair.to.call_bytes(&[&b"PERSIST"[..], scratch]).unwrap();
+    assert_eq!(persisted.text(), "0");
     assert_eq!(piece(&pair, 2, 1, true), 412);
     assert_eq!(piece(&pair, 3, 0, true), 412);
     assert_eq!(piece(&pair, 1, 1, true), 200);
@@ -93,6 +102,11 @@ fn patch_1_a_missed_patch_is_refused_and_pieces_stay_hidden() {
         run(&mut pair.to, "DUMP list"),
         run(&mut pair.from, "DUMP list")
     );
+
+    // The header claims 2^28 elements, which no rows of this size can hold.
+    let mut inflated = whole.clone();
+    inflated["header"] = json!(STANDARD.encode(b"\x01\x01\x01\x01\0\0\x80\x80\x80\x80\x01"));
+    assert_eq!(pair.apply("inflated", &inflated), 422);
 
     for (offset, more, length) in [(0, true, "300"), (1, false, "2")] {
         let part = json!({ "type": "list", "offset": offset, "more": more, "elements": [{ "value": "" }] });
