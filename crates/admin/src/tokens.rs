@@ -1,7 +1,7 @@
 //! Creates, lists and revokes issued tokens, and describes the identity of a client.
 //!
-//! A standalone node changes its own records. In a cluster, the metadata Raft group commits the
-//! change. A creation then waits briefly for the other members, and reports those that have not
+//! Each change is a command. In a cluster, the metadata Raft group commits it. A creation then
+//! waits briefly for the other members, and reports those that have not
 //! confirmed it. A revocation fails unless all of them confirm it (see `revocation`).
 //!
 //! The node generates the secret and returns it once. A repeated request therefore never returns the
@@ -15,11 +15,10 @@ use ringwood_api::json::{
     TokenRow, WhoAmIReply,
 };
 use ringwood_control::topology::{
-    Command, IssuerHash, NodeState, Refused, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope,
-    is_name,
+    Command, IssuerHash, NodeState, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope, is_name,
 };
 use ringwood_node::{NodeError, TTL_SECONDS_MAX};
-use ringwood_service::admin::{ClusterSnapshot, commit, wait_for_peers};
+use ringwood_service::admin::{ClusterSnapshot, change_metadata, wait_for_peers};
 use ringwood_service::auth::{ANONYMOUS, Principal, Secret};
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result, ServiceError};
@@ -100,9 +99,8 @@ impl<'a> Tokens<'a> {
         if self.backend.member().is_some() {
             revocation::revoke(self.backend, &context, name).await?;
         } else {
-            let (node, owned) = (self.backend.node.clone(), name.to_owned());
-            let work = move || node.tokens().revoke(&owned);
-            self.backend.run_blocking(&context.deadline, work).await?;
+            let command = Command::RevokeToken { name: name.into() };
+            change_metadata(self.backend, &context, |_| Ok(command)).await?;
         }
         tracing::info!(name, "token revoked");
         Ok(RevokeTokenReply {
@@ -242,25 +240,21 @@ impl<'a> Tokens<'a> {
 
     /// Makes a token durable, and returns the names of the members that have not confirmed it.
     async fn store(self, context: &RequestContext<'_>, token: Token) -> Result<Vec<String>> {
-        let context = restarted(context);
-        if self.backend.member().is_none() {
-            let node = self.backend.node.clone();
-            let work = move || node.tokens().create(token);
-            self.backend.run_blocking(&context.deadline, work).await?;
-            return Ok(Vec::new());
-        }
         let command = Command::CreateToken { token };
         // Nothing may fail after the commit, because an error would discard the secret.
         let topology = ClusterSnapshot::take(self.backend).await?.topology;
-        let applied = commit(self.backend, &context, command).await?;
-        let applied = applied.map_err(|refused| match refused {
-            Refused::UnknownNamespace { .. } => {
+        let committed = change_metadata(self.backend, context, |_| Ok(command)).await;
+        let committed = committed.map_err(|error| match error.code() {
+            Code::NamespaceNotFound => {
                 let detail = "the namespace was dropped while the token was being created";
                 ServiceError::new(Code::NamespaceNotFound, detail)
             }
-            refused => refused.into(),
+            _ => error,
         })?;
-        let confirmed = wait_for_peers(self.backend, applied.epoch).await;
+        let Some(epoch) = committed.epoch else {
+            return Ok(Vec::new());
+        };
+        let confirmed = wait_for_peers(self.backend, epoch).await;
         let members = (topology.nodes()).filter(|node| node.state != NodeState::Removed);
         let unconfirmed = members.filter(|node| !confirmed.contains(&node.id));
         let mut names: Vec<String> = unconfirmed.map(|node| node.name.clone()).collect();

@@ -157,6 +157,10 @@ pub enum NodeError {
     #[error(transparent)]
     Token(#[from] TokenRefusal),
 
+    /// The topology of a standalone node has rejected a command.
+    #[error(transparent)]
+    Refused(Refused),
+
     /// The start of the range is greater than its end.
     #[error("the start of the range is greater than its end")]
     InvertedRange,

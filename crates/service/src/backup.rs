@@ -191,9 +191,7 @@ impl LedgerRegister {
             let Some(member) = self.backend.member() else {
                 return self.write_local(changing, ledger, value, request).await;
             };
-            let command = self
-                .command(member, known.revision, value.into(), request)
-                .await?;
+            let command = Self::command(member, known.revision, value.into(), request).await?;
             match commit(&self.backend, &context, command).await? {
                 Ok(_) => return Ok(()),
                 Err(refused) if !is_conflict(refused) => return Err(refused.into()),
@@ -209,32 +207,21 @@ impl LedgerRegister {
     }
 
     async fn command(
-        &self,
         member: &Member,
         revision: u64,
         value: Box<[u8]>,
         request: Option<StagingRequest>,
     ) -> Result<Command> {
-        let (name, node) = (NAME.to_owned(), self.backend.node.clone());
         let Some(request) = request else {
             return Ok(Command::SetRegister {
-                name,
+                name: NAME.to_owned(),
                 revision,
                 value,
             });
         };
-        let build = move |cluster: &Cluster| Some(node.staging_step(cluster.topology()?, &request));
-        let step = member
-            .inspect(build)
-            .await
-            .flatten()
-            .ok_or(NodeError::NoView)??;
-        Ok(Command::Stage {
-            register: name,
-            revision,
-            value,
-            step,
-        })
+        let build =
+            move |cluster: &Cluster| cluster.commands().stage(&request, NAME, revision, value);
+        Ok(member.inspect(build).await.ok_or(NodeError::NoView)??)
     }
 
     async fn read_local(&self) -> Result<Arc<Ledger>> {
@@ -260,7 +247,7 @@ impl LedgerRegister {
         let write = spawn_blocking(move || {
             let _changing = changing;
             match request {
-                Some(request) => node.stage_locally(&request, NAME, &value)??,
+                Some(request) => node.stage_locally(&request, NAME, &value)?,
                 None => node.set_local_register(NAME, &value)?,
             }
             *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some((0, Arc::new(ledger)));

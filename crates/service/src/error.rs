@@ -268,6 +268,7 @@ fn code_of(error: &NodeError) -> Code {
             Code::NamespaceInvalid
         }
         NodeError::Token(why) => code_of_token(*why),
+        NodeError::Refused(refused) => code_of_refused(refused),
         NodeError::InvertedRange => Code::RangeInverted,
         NodeError::InvalidLimit { .. } => Code::ParameterInvalid,
         NodeError::InvalidCursor(_) => Code::CursorInvalid,

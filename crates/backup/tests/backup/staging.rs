@@ -64,7 +64,6 @@ impl Site {
             self.single
                 .node()
                 .stage_locally(&request, "job", b"")
-                .unwrap()
                 .unwrap();
         }
     }

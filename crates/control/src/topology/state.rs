@@ -215,6 +215,22 @@ impl Topology {
         outcome
     }
 
+    /// Returns the topology of a standalone node after `command`. Such a node has no log and no epochs, and it
+    /// stores the register of a [`Command::Stage`] itself.
+    ///
+    /// # Errors
+    /// [`Refused`] if the command is rejected.
+    pub fn after_standalone(mut self, command: &Command) -> Result<Self, Refused> {
+        match command {
+            Command::Stage { step, .. } => self.after_staging(step),
+            Command::BeginRenewal {
+                namespace,
+                generation,
+            } => Ok(self.with_generation(*namespace, *generation)),
+            _ => self.change(command).map(|_| self),
+        }
+    }
+
     fn change(&mut self, command: &Command) -> Change {
         match command {
             Command::AddNode { node } => self.add_node(node),

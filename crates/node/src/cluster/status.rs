@@ -15,6 +15,7 @@ use super::report::NodeReport;
 use super::rollback_check::StartupBlocker;
 use crate::anti_entropy::progress::RepairBacklog;
 use crate::identity::NodeFormat;
+use crate::node::commit::CommandBuilder;
 
 impl Cluster {
     /// Returns the id of this node.
@@ -52,6 +53,12 @@ impl Cluster {
     pub fn awaits_floor(&self) -> bool {
         let is_raised = self.topology().is_some_and(|one| !one.is_below_floor());
         !is_raised && !self.cx.node.shared.format.has_reached(NodeFormat::FLOOR)
+    }
+
+    /// Returns a builder of commands for the latest topology that this node has applied.
+    #[must_use]
+    pub const fn commands(&self) -> CommandBuilder<'_> {
+        CommandBuilder::new(&self.cx.node, self.topology())
     }
 
     /// Returns the latest committed topology that this node has applied, if it has received one.

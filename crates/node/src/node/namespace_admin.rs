@@ -1,42 +1,41 @@
 //! Lists, creates, updates and drops the namespaces of a node.
 //!
-//! A standalone node changes its catalog directly. In a cluster, the metadata group commits each
-//! change, and every node then adopts the committed list. A standalone node derives the groups of
-//! its strong namespaces from the catalog, in the form that they would have in a new cluster.
+//! Every change is a command. A standalone node commits it locally (`commit`). In a cluster, the
+//! metadata group commits it, and every node then adopts the committed list. A standalone node derives
+//! the groups of its strong namespaces from the catalog, in the form that they would have in a new cluster.
 
 use std::sync::Arc;
 
-use ringwood_control::topology::{self, Feature, Generation, GroupView, NewNode, Origin, Topology};
+use ringwood_control::topology::{self, Command, Generation, GroupView, NewNode, Origin, Topology};
 use ringwood_protocol::view::View;
 use ringwood_types::{ClusterId, NamespaceId, PartitionId};
 
+use super::commit::CommandBuilder;
 use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::namespace::{Namespace, Policy, PolicyChange, StoredRole};
 use crate::request::NamespacePage;
 use crate::storage::SizeSample;
-use crate::storage::catalog::DEFAULT_NAMESPACE;
+use crate::storage::catalog;
 
 /// The namespace id in cursors of the namespace list. Real ids start at 1.
 const NO_NAMESPACE: NamespaceId = NamespaceId::new(0);
 
 /// Administers the namespaces of a node. See [`Node::namespace_admin`].
 ///
-/// Every change waits for the disk and is durable on return.
+/// Every change waits for the disk and is durable on return. A cluster member rejects all changes except
+/// [`adopt`](Self::adopt) with [`NodeError::NoView`].
 #[derive(Clone, Copy, Debug)]
 pub struct NamespaceAdmin<'a> {
-    shared: &'a NodeInner,
+    node: &'a Node,
 }
 
 impl Node {
     /// Returns the interface for listing and changing namespaces.
     #[must_use]
     pub fn namespace_admin(&self) -> NamespaceAdmin<'_> {
-        NamespaceAdmin {
-            shared: &self.shared,
-        }
+        NamespaceAdmin { node: self }
     }
 
     /// Estimates the size of an eventual namespace in those of the ascending `partitions` of which this
@@ -127,9 +126,9 @@ impl NamespaceAdmin<'_> {
             identity,
             limits,
             ..
-        } = self.shared;
+        } = &*self.node.shared;
         limits.check_page(limit)?;
-        if !self.shared.placement().is_known() {
+        if !self.node.shared.placement().is_known() {
             return Err(NodeError::NoView);
         }
         let last = cursor
@@ -152,37 +151,38 @@ impl NamespaceAdmin<'_> {
     /// Returns the namespace with this id, unless it has been deleted. It may be in the trash.
     #[must_use]
     pub fn by_id(self, id: NamespaceId) -> Option<Arc<Namespace>> {
-        self.shared.catalog.find_id(id).ok()
+        self.node.shared.catalog.find_id(id).ok()
     }
 
     /// Returns all namespaces that clients can use, in name order.
     #[must_use]
     pub fn all(self) -> Vec<Arc<Namespace>> {
-        self.shared.catalog.visible()
+        self.node.shared.catalog.visible()
     }
 
     /// Like [`all`](Self::all), followed by the hidden namespaces of a restore and of the trash.
     #[must_use]
     pub fn all_with_hidden(self) -> Vec<Arc<Namespace>> {
-        self.shared.catalog.list()
+        self.node.shared.catalog.list()
     }
 
     /// Returns the namespace that has this hidden name.
     #[must_use]
     pub fn hidden(self, name: &str) -> Option<Arc<Namespace>> {
-        self.shared.catalog.hidden(name)
+        self.node.shared.catalog.hidden(name)
     }
 
     /// Returns the hidden namespace that a restore will give the name `name`.
     #[must_use]
     pub fn staged(self, name: &str) -> Option<Arc<Namespace>> {
-        self.shared.catalog.staged(name)
+        self.node.shared.catalog.staged(name)
     }
 
     /// Returns whether a restore has replaced `other` with `namespace`, or is about to do the reverse.
     #[must_use]
     pub fn is_counterpart(self, namespace: &Namespace, other: NamespaceId) -> bool {
-        self.shared
+        self.node
+            .shared
             .catalog
             .counterparts(namespace)
             .any(|id| id == other)
@@ -191,8 +191,8 @@ impl NamespaceAdmin<'_> {
     /// Returns the name of a strong namespace's home, or `None` if the cluster does not use regions.
     #[must_use]
     pub fn home(self, namespace: NamespaceId) -> Option<String> {
-        let view = self.shared.view.load_full()?;
-        let groups = view.groups(self.shared.identity.node)?.groups;
+        let view = self.node.shared.view.load_full()?;
+        let groups = view.groups(self.node.shared.identity.node)?.groups;
         let home = groups.home_of(namespace)?.name(view.regions())?;
         view.regions().are_used().then(|| home.to_owned())
     }
@@ -202,15 +202,12 @@ impl NamespaceAdmin<'_> {
     /// # Errors
     /// [`NodeError::InvalidNamespaceName`] or [`NodeError::UnsupportedPolicy`].
     pub fn check(self, name: &str, policy: &Policy) -> Result<(), NodeError> {
-        match self.shared.catalog.check_new(name, policy, usize::MAX) {
+        match self.node.shared.catalog.check_new(name, policy, usize::MAX) {
             Ok(()) | Err(NodeError::NamespaceExists { .. }) => {}
             Err(error) => return Err(error),
         }
-        if u32::from(policy.shard_count()) > self.shared.identity.ring.partitions().get() {
-            return Err(NodeError::UnsupportedPolicy {
-                field: "shards",
-                why: "must not exceed the number of partitions, which `ringwood status` shows",
-            });
+        if u32::from(policy.shard_count()) > self.node.shared.identity.ring.partitions().get() {
+            return Err(catalog::more_shards_than_partitions());
         }
         Ok(())
     }
@@ -229,30 +226,17 @@ impl NamespaceAdmin<'_> {
     ///
     /// # Errors
     /// As [`create`](Self::create).
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "callers build the policy for this call"
+    )]
     pub fn create_at(
         self,
         name: &str,
         policy: Policy,
         generation: Generation,
     ) -> Result<Arc<Namespace>, NodeError> {
-        let NodeInner {
-            catalog,
-            store,
-            limits,
-            ..
-        } = self.shared;
-        let policy = policy.normalized();
-        catalog.check_new(name, &policy, limits.namespaces_max)?;
-        self.check(name, &policy)?;
-        self.upgrade_format_for(&policy)?;
-        let (count_max, is_upgraded) = (limits.namespaces_max, self.is_upgraded());
-        catalog.create(store, name, policy, generation, count_max, is_upgraded)
-    }
-
-    /// Returns whether this standalone node keeps generation floors, and counts the shards in its trash.
-    /// Both features need the same protocol.
-    fn is_upgraded(self) -> bool {
-        self.shared.upgrade_hold.protocol() >= Feature::GenerationFloors.protocol()
+        self.change(|commands| commands.create_namespace_at(name, &policy, generation, None))
     }
 
     /// Changes a namespace's policy.
@@ -261,14 +245,7 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`],
     /// [`NodeError::ProtectedNamespace`], or the errors of a write.
     pub fn update(self, name: &str, change: &PolicyChange) -> Result<Arc<Namespace>, NodeError> {
-        let NodeInner { catalog, store, .. } = self.shared;
-        let old = catalog.find(name)?;
-        let policy = old.policy().updated(change)?;
-        if policy.routing != old.policy().routing {
-            policy.check_rerouting(name == DEFAULT_NAMESPACE, policy.shard_count().into())?;
-        }
-        self.upgrade_format_for(&policy)?;
-        catalog.update(store, name, |old| old.policy().updated(change))
+        self.change(|commands| commands.update_namespace(name, change))
     }
 
     /// Gives `namespace` a role, if the term of this handle is still the present one.
@@ -280,22 +257,7 @@ impl NamespaceAdmin<'_> {
         namespace: &Namespace,
         role: StoredRole,
     ) -> Result<Arc<Namespace>, NodeError> {
-        let NodeInner { catalog, store, .. } = self.shared;
-        self.upgrade_format_for(&namespace.policy().with_role(role.clone()))?;
-        catalog.update(store, namespace.name(), |present| {
-            namespace.next_term(present.id(), present.policy(), role)
-        })
-    }
-
-    /// Upgrades the node format before a policy with newer fields is stored. An earlier release then
-    /// reports a newer directory, instead of a damaged catalog.
-    fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
-        for feature in policy.features() {
-            if self.shared.placement().is_known() && !self.shared.supports(feature) {
-                return Err(NodeError::NotUpgraded { feature });
-            }
-        }
-        Ok(self.shared.raise_format_for(policy)?)
+        self.change(|commands| commands.change_role(namespace, role))
     }
 
     /// Deletes a namespace with all its keys at once, and revokes the tokens that are scoped to it.
@@ -307,16 +269,10 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NamespaceInDoubt`] until the node is reopened. After any other error the
     /// namespace is unchanged.
     pub fn remove(self, name: &str) -> Result<(), NodeError> {
-        let NodeInner { catalog, store, .. } = self.shared;
-        let is_upgraded = self.is_upgraded();
-        if is_upgraded && catalog.find(name).is_ok() {
-            // An earlier release would leave the stored floors behind its own drops.
-            let format = NodeFormat::of(Feature::GenerationFloors);
-            self.shared.raise_format(format)?;
-        }
-        catalog.drop(store, name, is_upgraded)?;
-        self.shared.tokens().on_namespace_dropped();
-        Ok(())
+        let dropped = self
+            .node
+            .commit_locally(|commands| commands.drop_namespace(name));
+        dropped.map(drop)
     }
 
     /// Makes the catalog equal to the list that the cluster has committed.
@@ -324,6 +280,18 @@ impl NamespaceAdmin<'_> {
     /// # Errors
     /// The errors of a write. Completed changes stay, and the next call applies the rest.
     pub fn adopt(self, namespaces: &[topology::Namespace]) -> Result<(), NodeError> {
-        self.shared.catalog.adopt(&self.shared.store, namespaces)
+        self.node
+            .shared
+            .catalog
+            .adopt(&self.node.shared.store, namespaces)
+    }
+
+    /// Commits a command that creates or updates a namespace, and returns that namespace.
+    fn change(
+        self,
+        build: impl FnOnce(CommandBuilder<'_>) -> Result<Command, NodeError>,
+    ) -> Result<Arc<Namespace>, NodeError> {
+        let changed = self.node.commit_locally(build)?;
+        Ok(changed.expect("the command creates or updates a namespace"))
     }
 }

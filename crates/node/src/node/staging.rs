@@ -1,28 +1,18 @@
-//! Validates the steps with which a restore replaces namespaces, and applies them on a standalone node.
+//! Validates the steps with which a restore replaces namespaces.
 //!
 //! A restore fills hidden (*staged*) namespaces, and then *switches* them with the visible ones in one
-//! step. The rules of each step are in `ringwood_control::topology`. A cluster commits the step through
-//! the metadata group. A standalone node applies it to the topology that it would have as a new cluster,
-//! and stores the result.
-
-use std::sync::Arc;
+//! step. The rules of each step are in `ringwood_control::topology`.
 
 use ringwood_control::topology::{
-    Feature, Generation, Home, NewNamespace, Refused, Replacement, StagingStep, Topology,
-    TrashStep, staged_name,
+    Generation, Home, NewNamespace, Replacement, StagingStep, Topology, TrashStep, staged_name,
 };
-use ringwood_lsm::Batch;
 use ringwood_types::NamespaceId;
 
-use super::trash::{LocalTrash, Swap};
-use super::{Node, registers};
+use super::Node;
+use super::trash::Swap;
 use crate::error::NodeError;
-use crate::identity::NodeFormat;
 use crate::namespace::Policy;
 use crate::storage::catalog;
-
-/// Derives the next topology of a standalone node from its present one.
-type LocalChange<'a> = dyn Fn(Topology) -> Result<Result<Topology, Refused>, NodeError> + 'a;
 
 /// A request for a [`StagingStep`].
 #[derive(Clone, Debug)]
@@ -139,66 +129,16 @@ impl Node {
     /// on disk I/O. A refused step changes nothing.
     ///
     /// # Errors
-    /// The errors of [`staging_step`](Self::staging_step) and of a synced write, or [`NodeError::NoView`]
-    /// on a cluster member.
+    /// The errors of [`staging_step`](Self::staging_step) and of [`commit_locally`](Self::commit_locally).
     pub fn stage_locally(
         &self,
         request: &StagingRequest,
         register: &str,
         value: &[u8],
-    ) -> Result<Result<(), Refused>, NodeError> {
-        self.change_topology_locally(Some((register, value)), &|before| {
-            let step = self.staging_step(&before, request)?;
-            Ok(before.after_staging(&step))
-        })
-    }
-
-    /// Stores the namespaces, the tokens and the trash that result from `change`, and the name and value
-    /// of a `register`, in one batch.
-    pub(super) fn change_topology_locally(
-        &self,
-        register: Option<(&str, &[u8])>,
-        change: &LocalChange<'_>,
-    ) -> Result<Result<(), Refused>, NodeError> {
-        let (catalog, store) = (&self.shared.catalog, &self.shared.store);
-        let tokens = self.tokens().lock_local()?;
-        loop {
-            let based_on = catalog.changes();
-            let before = self
-                .shared
-                .standalone_topology()
-                .with_tokens(tokens.valid());
-            let after = match change(before)? {
-                Ok(after) => after,
-                Err(refused) => return Ok(Err(refused)),
-            };
-            let mut batch = Batch::new().allow_on_full_disk();
-            if let Some((name, value)) = register {
-                batch.put(store.system().id(), &registers::key_of(name), value)?;
-            }
-            let trash = after.trash();
-            if after.supports(Feature::GenerationFloors) {
-                // An earlier release would leave the stored floors behind its own drops.
-                self.raise_format(NodeFormat::of(Feature::GenerationFloors))?;
-            }
-            // A policy may have fields that the previous release does not know.
-            let policies = after
-                .namespaces()
-                .iter()
-                .map(|one| catalog::decode(&one.policy));
-            for policy in policies.flatten() {
-                self.shared.raise_format_for(&policy)?;
-            }
-            if trash != **self.shared.trash.stored.load() {
-                LocalTrash::put(store.system(), &mut batch, &trash)?;
-            }
-            tokens.add_changes(after.tokens(), &mut batch)?;
-            if catalog.adopt_staged(store, &after, based_on, batch)? {
-                self.shared.trash.stored.store(Arc::new(trash));
-                tokens.publish(after.tokens());
-                return Ok(Ok(()));
-            }
-        }
+    ) -> Result<(), NodeError> {
+        let staged =
+            self.commit_locally(|commands| commands.stage(request, register, 0, value.into()));
+        staged.map(drop)
     }
 
     fn new_namespace(

@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwapOption;
-use ringwood_control::topology::{Token, TokenHash, Tokens};
+use ringwood_control::topology::{Command, Token, TokenHash, Tokens};
 use ringwood_lsm::{Batch, Durability, Keyspace, ReadOptions};
 use ringwood_wire::Encoded;
 use sha2::{Digest, Sha256};
@@ -32,7 +32,7 @@ use sha2::{Digest, Sha256};
 use super::{Node, NodeInner};
 use crate::error::{NodeError, OpenError};
 use crate::namespace::Namespace;
-use crate::storage::catalog::{self, Catalog};
+use crate::storage::catalog::Catalog;
 
 const PREFIX: &[u8] = b"token/";
 const PREFIX_END: &[u8] = b"token0";
@@ -59,7 +59,7 @@ pub(crate) struct TokenTable {
     /// The set before the latest restore that moved a token to another namespace.
     before_transfer: ArcSwapOption<Tokens>,
     version: AtomicU64,
-    /// The records on this node's disk. The lock serializes local changes.
+    /// The records on this node's disk. The lock serializes all changes of a standalone node's metadata.
     local: Mutex<LocalTokens>,
     /// A listener is removed once it returns `false`.
     listeners: Mutex<Vec<Box<dyn Fn() -> bool + Send>>>,
@@ -83,6 +83,24 @@ impl Node {
     #[must_use]
     pub fn tokens(&self) -> TokenRegistry<'_> {
         self.shared.tokens()
+    }
+
+    /// Durably adds a token to a standalone node.
+    ///
+    /// # Errors
+    /// [`NodeError::Token`], [`NodeError::NoSuchNamespace`], or those of [`commit_locally`](Self::commit_locally).
+    pub fn create_token_locally(&self, token: Token) -> Result<(), NodeError> {
+        let command = Command::CreateToken { token };
+        self.commit_locally(|_| Ok(command)).map(drop)
+    }
+
+    /// Durably revokes a token of a standalone node. This also works on a full disk.
+    ///
+    /// # Errors
+    /// [`NodeError::Token`], or those of [`commit_locally`](Self::commit_locally).
+    pub fn revoke_token_locally(&self, name: &str) -> Result<(), NodeError> {
+        let command = Command::RevokeToken { name: name.into() };
+        self.commit_locally(|_| Ok(command)).map(drop)
     }
 
     /// Returns the time by which tokens expire, and at which their lifetimes start. It is this node's
@@ -149,44 +167,6 @@ impl<'a> TokenRegistry<'a> {
         lock(&self.shared.tokens.listeners).push(Box::new(listener));
     }
 
-    /// Durably adds a token to a standalone node.
-    ///
-    /// # Errors
-    /// [`NodeError::Token`], [`NodeError::NoSuchNamespace`], [`NodeError::NoView`] on a cluster
-    /// member, or the errors of a synced write.
-    pub fn create(self, token: Token) -> Result<(), NodeError> {
-        self.change(|tokens| {
-            if let Some(scope) = &token.scope
-                && !self
-                    .shared
-                    .catalog
-                    .find_id(scope.namespace_id)
-                    .is_ok_and(|one| one.name() == scope.namespace)
-            {
-                return Err(catalog::no_such(&scope.namespace));
-            }
-            tokens.insert(token)?;
-            Ok(())
-        })
-    }
-
-    /// Durably revokes a token of a standalone node. This also works on a full disk.
-    ///
-    /// # Errors
-    /// [`NodeError::Token`], [`NodeError::NoView`] on a cluster member, or the errors of a synced
-    /// write.
-    pub fn revoke(self, name: &str) -> Result<(), NodeError> {
-        self.change(|tokens| Ok(tokens.remove(name)?))
-    }
-
-    /// Stops accepting the tokens of a standalone node whose namespace has been dropped.
-    pub(crate) fn on_namespace_dropped(self) {
-        let local = lock(&self.shared.tokens.local);
-        if !local.is_member {
-            self.publish(Some(Arc::new(local.valid(&self.shared.catalog))));
-        }
-    }
-
     /// Returns the tokens with which a standalone node starts a cluster.
     pub(crate) fn local(self) -> Arc<Tokens> {
         Arc::new(lock(&self.shared.tokens.local).valid(&self.shared.catalog))
@@ -201,7 +181,17 @@ impl<'a> TokenRegistry<'a> {
 
     /// Deletes the local records. The metadata log must already hold them.
     pub(crate) fn delete_local(self) -> ringwood_lsm::Result<()> {
-        self.store(&mut lock(&self.shared.tokens.local), Tokens::default())
+        let mut local = lock(&self.shared.tokens.local);
+        let none = Tokens::default();
+        if local.stored == none {
+            return Ok(());
+        }
+        let (db, system) = (self.shared.store.db(), self.shared.store.system());
+        let mut batch = Batch::new().allow_on_full_disk();
+        local.add_changes(&none, system, &mut batch)?;
+        db.write(&batch, Durability::Synced)?;
+        local.stored = none;
+        Ok(())
     }
 
     /// Replaces the set that requests see, unless it is already this one.
@@ -236,31 +226,6 @@ impl<'a> TokenRegistry<'a> {
             }),
         }
     }
-
-    fn change(
-        self,
-        edit: impl FnOnce(&mut Tokens) -> Result<(), NodeError>,
-    ) -> Result<(), NodeError> {
-        let mut local = self.lock_local()?.local;
-        let mut tokens = local.valid(&self.shared.catalog);
-        edit(&mut tokens)?;
-        self.store(&mut local, tokens)?;
-        self.publish(Some(Arc::new(local.valid(&self.shared.catalog))));
-        Ok(())
-    }
-
-    /// Writes the difference between the stored records and `tokens` in one synced batch.
-    fn store(self, local: &mut LocalTokens, tokens: Tokens) -> ringwood_lsm::Result<()> {
-        if local.stored == tokens {
-            return Ok(());
-        }
-        let (db, system) = (self.shared.store.db(), self.shared.store.system());
-        let mut batch = Batch::new().allow_on_full_disk();
-        local.add_changes(&tokens, system, &mut batch)?;
-        db.write(&batch, Durability::Synced)?;
-        local.stored = tokens;
-        Ok(())
-    }
 }
 
 impl LockedTokens<'_> {
@@ -279,9 +244,12 @@ impl LockedTokens<'_> {
     }
 
     /// Accepts `tokens` from now on. Their batch must be durable.
-    pub(super) fn publish(mut self, tokens: &Tokens) {
+    pub(super) fn publish(&mut self, tokens: &Arc<Tokens>) {
         self.local.stored.clone_from(tokens);
-        self.registry.publish(Some(self.valid()));
+        // A new set makes every connection check its token again.
+        if !matches!(self.registry.with(|old| *old == **tokens), Ok(true)) {
+            self.registry.publish(Some(Arc::clone(tokens)));
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Prepares the changes of the trash, applies them on a standalone node, and measures the trash.
+//! Prepares the changes of the trash, and measures the trash.
 //!
 //! The *trash* keeps dropped and overwritten namespaces under hidden names for a period, so that an
 //! operator can bring them back. Its rules are in `ringwood_control::topology`. A cluster keeps
@@ -13,11 +13,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_control::topology::{
-    Feature, GROUPS_MAX, Generation, Refused, Topology, Trash, TrashStep, is_hidden,
+    Feature, GROUPS_MAX, Generation, Topology, Trash, TrashStep, is_hidden,
 };
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Batch, Keyspace};
-use ringwood_strong::model as strong;
 use ringwood_types::NamespaceId;
 use ringwood_wire::Encoded;
 
@@ -164,46 +163,6 @@ impl Node {
             policy: catalog::encode(&policy),
             replaces: replaced,
             at: self.period_start(),
-        })
-    }
-
-    /// Durably drops a namespace of a standalone node, into the trash if that is on. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// Those of [`NamespaceAdmin::remove`](crate::NamespaceAdmin::remove).
-    pub fn drop_locally(&self, name: &str) -> Result<Result<(), Refused>, NodeError> {
-        if self.shared.trash.stored.load().period_ms == 0 {
-            return self.namespace_admin().remove(name).map(Ok);
-        }
-        self.change_topology_locally(None, &|before| {
-            let step = self.drop_step(&before, name)?;
-            Ok(before.after_trash(&step))
-        })
-    }
-
-    /// Durably applies `step` on a standalone node. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// The errors of a synced write, or [`NodeError::NoView`] on a cluster member.
-    pub fn change_trash_locally(&self, step: &TrashStep) -> Result<Result<(), Refused>, NodeError> {
-        self.change_topology_locally(None, &|before| Ok(before.after_trash(step)))
-    }
-
-    /// Durably raises the shards of a standalone node's namespace to `generation`. Blocks on disk I/O.
-    ///
-    /// # Errors
-    /// As [`change_trash_locally`](Self::change_trash_locally), or [`NodeError::Strong`] if a repair has
-    /// lost one of the shards.
-    pub fn renew_locally(
-        &self,
-        id: NamespaceId,
-        generation: Generation,
-    ) -> Result<Result<(), Refused>, NodeError> {
-        if self.namespaces_with_lost_shards()?.contains(&id) {
-            return Err(strong::Error::lost_in_repair().into());
-        }
-        self.change_topology_locally(None, &|before| {
-            Ok(Ok(before.with_generation(id, generation)))
         })
     }
 

@@ -1,8 +1,8 @@
 //! The namespace catalog: the durable map from names to namespace ids and policies.
 //!
 //! Requests look namespaces up without a lock, in an immutable map that each change replaces. A
-//! standalone node changes the catalog directly. A cluster member copies it from the committed
-//! topology.
+//! standalone node stores the result of each command in it. A cluster member copies it from the
+//! committed topology.
 //!
 //! # Invariants
 //! - `catalog-1`: an id is never reused. The batch that uses an id also stores the next one.
@@ -30,6 +30,7 @@ mod dropped;
 mod floors;
 mod initial;
 mod names;
+mod standalone;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -39,7 +40,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_control::topology::{
-    self, GROUPS_MAX, Generation, GenerationFloors, StandaloneShards, is_in_trash, staged_name,
+    self, Generation, GenerationFloors, StandaloneShards, is_in_trash, staged_name,
 };
 use ringwood_lsm::{Batch, Db, Durability, Keyspace, ReadOptions};
 use ringwood_types::NamespaceId;
@@ -273,120 +274,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Creates a namespace. A strong one gets at least the generation `generation`. Without `is_upgraded`,
-    /// the floor of the name and the shards in the trash do not count.
-    pub(crate) fn create(
-        &self,
-        store: &PartitionStore,
-        name: &str,
-        policy: Policy,
-        generation: Generation,
-        count_max: usize,
-        is_upgraded: bool,
-    ) -> Result<Arc<Namespace>, NodeError> {
-        let mut next = self.lock();
-        self.check_new(name, &policy, count_max)?;
-        let counted = self
-            .list()
-            .into_iter()
-            .filter(|one| is_upgraded || !is_in_trash(&one.name));
-        let groups = counted.filter_map(|one| Some(shards_of(&one)?.shards));
-        let groups: usize = groups.chain([policy.shard_count()]).map(usize::from).sum();
-        if policy.is_strong() && groups > GROUPS_MAX {
-            return Err(NodeError::UnsupportedPolicy {
-                field: "shards",
-                why: "strong namespaces may have 4096 shards in total, including those in the trash; choose fewer, or delete a strong namespace with `ringwood namespace purge` or `drop --purge`",
-            });
-        }
-        let id = *next;
-        let following = id.next().filter(|&one| owner_id(one) == one);
-        let following = following.ok_or(NodeError::NamespacesExhausted)?;
-        let mut batch = Batch::new();
-        put_next(store.system(), &mut batch, following)?;
-        let mut generation = (generation.for_new_namespace(self.highest_generation()))
-            .ok_or(NodeError::UnsupportedPolicy {
-                field: "mode",
-                why: "all generations are used up; export the data and import it into a new namespace",
-            })?;
-        if is_upgraded && policy.is_strong() {
-            let unused = self.floors_at(id).first_unused(name);
-            generation = generation.max(unused.map_err(|_| NodeError::UnsupportedPolicy {
-                field: "mode",
-                why: "earlier namespaces with this name have used up its generations, so its revisions cannot rise; choose another name",
-            })?);
-        }
-        if generation > self.highest_generation() {
-            let bytes = generation.get().to_le_bytes();
-            batch.put(store.system().id(), HIGHEST_GENERATION, &bytes)?;
-        }
-        let mut namespace = Namespace::new(id, name.into(), policy);
-        namespace.generation = generation;
-        let namespace = Arc::new(namespace);
-        put_namespace(store.system(), &mut batch, &namespace)?;
-        write(store.db(), &batch)?;
-        *next = following;
-        self.highest_generation.fetch_max(generation.get(), Relaxed);
-        self.replace(|names| {
-            names.insert(Arc::clone(&namespace));
-        });
-        tracing::info!(namespace = name, %id, "namespace created");
-        Ok(namespace)
-    }
-
-    pub(crate) fn update(
-        &self,
-        store: &PartitionStore,
-        name: &str,
-        change: impl FnOnce(&Namespace) -> Result<Policy, NodeError>,
-    ) -> Result<Arc<Namespace>, NodeError> {
-        let _changing = self.lock();
-        let old = self.find(name)?;
-        old.check_alive()?;
-        let policy = change(&old)?;
-        old.policy.check_protection(name, &policy)?;
-        // A full disk must not keep the writes of a namespace stopped.
-        let mut batch = match policy.term == old.policy.term {
-            true => Batch::new(),
-            false => Batch::new().allow_on_full_disk(),
-        };
-        let new = Arc::new(old.with_policy(policy));
-        put_namespace(store.system(), &mut batch, &new)?;
-        write(store.db(), &batch)?;
-        self.replace(|names| {
-            names.insert(Arc::clone(&new));
-        });
-        tracing::info!(namespace = name, "policy changed");
-        Ok(new)
-    }
-
-    /// Deletes a namespace of a standalone node. If `is_upgraded`, it raises the floor of the name.
-    pub(crate) fn drop(
-        &self,
-        store: &PartitionStore,
-        name: &str,
-        is_upgraded: bool,
-    ) -> Result<(), NodeError> {
-        if name == DEFAULT_NAMESPACE {
-            return Err(NodeError::DefaultNamespace);
-        }
-        let next = self.lock();
-        let namespace = self.find(name)?;
-        namespace.check_alive()?;
-        namespace.policy.check_unprotected(name, "dropped")?;
-        let mut batch = Batch::new().allow_on_full_disk();
-        if !is_upgraded {
-            return self.remove(store, &namespace, batch);
-        }
-        let mut floors = self.floors_at(*next);
-        if namespace.policy.is_strong() {
-            floors.release(name, namespace.id, namespace.generation);
-        }
-        floors::put(store.system(), &mut batch, &floors)?;
-        self.remove(store, &namespace, batch)?;
-        self.floors.store(Some(Arc::new(floors)));
-        Ok(())
-    }
-
     /// Deletes a namespace and its keys, atomically with `batch`.
     fn remove(
         &self,
@@ -548,6 +435,13 @@ fn check_name(name: &str) -> Result<(), NodeError> {
 
 pub(crate) fn no_such(name: &str) -> NodeError {
     NodeError::NoSuchNamespace { name: name.into() }
+}
+
+pub(crate) const fn more_shards_than_partitions() -> NodeError {
+    NodeError::UnsupportedPolicy {
+        field: "shards",
+        why: "must not exceed the number of partitions, which `ringwood status` shows",
+    }
 }
 
 fn damaged(key: &[u8]) -> OpenError {

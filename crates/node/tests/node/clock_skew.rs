@@ -192,7 +192,10 @@ fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
         let mut world = World::of(24, 2);
         let policy = policy_with(ConflictPolicy::PnCounter);
         let (_, first) = world.machines[0].up.as_ref().unwrap();
-        let create = first.create_namespace("counts", &policy).unwrap();
+        let create = first
+            .commands()
+            .create_namespace("counts", &policy)
+            .unwrap();
         world.propose(0, create).unwrap().unwrap();
         world.run_seconds(20);
         let count = |world: &World| {

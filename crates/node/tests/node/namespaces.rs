@@ -306,6 +306,30 @@ fn drop_with_unknown_outcome_blocks_the_namespace_until_restart() {
 }
 
 #[test]
+fn concurrent_namespace_changes_never_refuse_each_other() {
+    let world = World::new();
+    world.create("shared", Policy::default());
+    let admin = world.node().namespace_admin();
+    thread::scope(|scope| {
+        for name in ["a", "b", "c"] {
+            scope.spawn(move || {
+                for seconds in 1..=10 {
+                    let change = ringwood_node::PolicyChange {
+                        keep_changes_seconds: Some(Some(60 * seconds)),
+                        ..Default::default()
+                    };
+                    admin.create(name, strong(1)).unwrap();
+                    let updated = admin.update("shared", &change).unwrap();
+                    assert_eq!(updated.policy().keep_changes_seconds, Some(60 * seconds));
+                    admin.remove(name).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(names(&world), [NS, "shared"]);
+}
+
+#[test]
 fn namespace_count_is_limited_and_the_list_is_paged() {
     let mut world = World::with(|config| config.namespaces_max = 20);
     for n in 1..20 {

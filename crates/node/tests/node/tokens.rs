@@ -39,16 +39,16 @@ fn accepted_at(world: &cluster_world::World, at: usize) -> Option<String> {
 #[test]
 fn standalone_changes_survive_a_power_cut() {
     let mut world = World::new();
-    let refused = world.node().tokens().create(token("Not a name"));
+    let refused = world.node().create_token_locally(token("Not a name"));
     assert!(matches!(
         refused,
         Err(NodeError::Token(TokenRefusal::InvalidName))
     ));
     for name in ["a", "b"] {
-        world.node().tokens().create(token(name)).unwrap();
+        world.node().create_token_locally(token(name)).unwrap();
     }
     let version = world.node().tokens().version();
-    world.node().tokens().revoke("a").unwrap();
+    world.node().revoke_token_locally("a").unwrap();
     assert!(world.node().tokens().version() > version);
     assert_eq!(accepted(world.node()).unwrap(), "b");
 
@@ -69,16 +69,16 @@ fn tokens_2_standalone_drop_revokes_the_tokens_of_the_namespace() {
         scope,
         ..token("app")
     };
-    world.node().tokens().create(scoped.clone()).unwrap();
+    world.node().create_token_locally(scoped.clone()).unwrap();
     admin.remove("shop").unwrap();
     admin.create("shop", Policy::default()).unwrap();
     assert_eq!(accepted(world.node()).unwrap(), "");
 
     world.crash(CrashMode::LoseAll);
     assert_eq!(accepted(world.node()).unwrap(), "");
-    let late = world.node().tokens().create(scoped);
+    let late = world.node().create_token_locally(scoped);
     assert!(matches!(late, Err(NodeError::NoSuchNamespace { .. })));
-    world.node().tokens().create(token("app")).unwrap();
+    world.node().create_token_locally(token("app")).unwrap();
     world.restart();
     assert_eq!(accepted(world.node()).unwrap(), "app");
 }
@@ -89,7 +89,7 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
     let standalone = Node::open(world.config(0)).unwrap();
     for name in ["a", "b"] {
-        standalone.tokens().create(token(name)).unwrap();
+        standalone.create_token_locally(token(name)).unwrap();
     }
     drop(standalone);
     world.start(0, None);
@@ -98,7 +98,7 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
     assert!((0..3).all(|at| accepted_at(&world, at).unwrap() == "a b"));
     let (member, _) = world.machines[0].up.as_ref().unwrap();
     assert!(matches!(
-        member.tokens().revoke("a"),
+        member.revoke_token_locally("a"),
         Err(NodeError::NoView)
     ));
 
@@ -124,19 +124,18 @@ fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns(
 fn only_a_transferred_token_is_valid_on_both_sides_of_a_switch() {
     let world = World::new();
     let (node, old) = (world.node(), world.namespace("default"));
-    let stage = |request| node.stage_locally(&request, "job", b"").unwrap().unwrap();
+    let stage = |request| node.stage_locally(&request, "job", b"").unwrap();
     let issue = |name| {
         let scope = Some(TokenScope {
             namespace: "default".into(),
             namespace_id: world.namespace("default").id(),
             prefix: String::new(),
         });
-        node.tokens()
-            .create(Token {
-                scope,
-                ..token(name)
-            })
-            .unwrap();
+        node.create_token_locally(Token {
+            scope,
+            ..token(name)
+        })
+        .unwrap();
     };
     let record = |name| {
         node.tokens()

@@ -136,12 +136,12 @@ impl Secured {
             certificate: None,
             issuer: None,
         };
-        node.tokens().create(token).unwrap();
+        node.create_token_locally(token).unwrap();
         secret
     }
 
     fn revoke(&self, name: &str) {
-        self.server.node.tokens().revoke(name).unwrap();
+        self.server.node.revoke_token_locally(name).unwrap();
     }
 
     async fn user(&self, token: &str) -> User {

@@ -1,13 +1,18 @@
-//! Commits a topology command through the metadata Raft group and waits for it to become visible.
+//! Commits a topology command, and waits for it to become visible.
 //!
-//! Nodes apply a committed command asynchronously. Without the waits in this module, a client's
+//! [`change_metadata`] changes namespaces, tokens and the trash on either kind of node. [`commit`] is its path
+//! through the metadata Raft group, which also takes the commands that only a cluster has.
+//!
+//! Members apply a committed command asynchronously. Without the waits in this module, a client's
 //! next request could reach a node that does not know about the change yet.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_control::topology::{self, Command, Topology};
+use ringwood_node::{Cluster, CommandBuilder, Namespace, NodeError};
 use ringwood_types::{Epoch, NodeId};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +26,56 @@ const PEER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for the other nodes to apply a change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Commits `command`, then waits until this node has applied it or the deadline expires.
+/// A change that this node has applied, unless its deadline expired first.
+pub struct Committed {
+    /// The epoch of the change in a cluster, or `None` on a standalone node.
+    pub epoch: Option<Epoch>,
+    /// On a standalone node, the namespace as its creation or update has left it.
+    pub namespace: Option<Arc<Namespace>>,
+}
+
+impl Committed {
+    /// Waits until all healthy members have applied the change, for at most one second.
+    pub async fn wait_for_peers(&self, backend: &Backend) {
+        if let Some(epoch) = self.epoch {
+            wait_for_peers(backend, epoch).await;
+        }
+    }
+}
+
+/// Builds a command from the current topology, and commits it on a standalone node or in the cluster. The
+/// commit gets the whole timeout of the request.
+///
+/// # Errors
+/// The errors of `build`, the refusal of the command, `CLUSTER_UNDECIDED`, or the errors of a write.
+pub async fn change_metadata(
+    backend: &Backend,
+    context: &RequestContext<'_>,
+    build: impl FnOnce(CommandBuilder<'_>) -> Result<Command, NodeError> + Send + 'static,
+) -> Result<Committed> {
+    let context = RequestContext {
+        deadline: context.deadline.restarted(),
+        ..*context
+    };
+    let Some(member) = backend.member() else {
+        let node = backend.node.clone();
+        let work = move || node.commit_locally(build);
+        return Ok(Committed {
+            epoch: None,
+            namespace: backend.run_blocking(&context.deadline, work).await?,
+        });
+    };
+    let stopping = || ServiceError::new(Code::Unavailable, "this node is stopping");
+    let command = member.inspect(move |cluster: &Cluster| build(cluster.commands()));
+    let command = command.await.ok_or_else(stopping)??;
+    let applied = commit(backend, &context, command).await??;
+    Ok(Committed {
+        epoch: Some(applied.epoch),
+        namespace: None,
+    })
+}
+
+/// Commits `command` in the cluster, then waits until this node has applied it or the deadline expires.
 ///
 /// # Errors
 /// `NODE_ALONE` on a standalone node. `CLUSTER_UNDECIDED` if the command was not committed in

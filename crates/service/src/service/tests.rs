@@ -111,7 +111,7 @@ async fn staging_5_write_to_a_sealed_namespace_is_not_acknowledged() {
             let writer = handle.writer(ChangeOptions::default())?;
             writer.put(&context(60_000), put).await.map(drop)
         };
-        let stage = |request| node.stage_locally(&request, "test", b"").unwrap().unwrap();
+        let stage = |request| node.stage_locally(&request, "test", b"").unwrap();
         let staged = vec![StagedNamespace {
             name: "shop".into(),
             policy,

@@ -11,7 +11,7 @@ use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{Policy, StagingRequest};
 use ringwood_types::NamespaceId;
 
-use crate::admin::{ClusterSnapshot, Namespaces, commit, wait_for_peers};
+use crate::admin::{ClusterSnapshot, Namespaces, change_metadata, wait_for_peers};
 use crate::backend::Backend;
 use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
@@ -173,13 +173,7 @@ pub async fn change_trash(
     context: &RequestContext<'_>,
     step: TrashStep,
 ) -> Result<()> {
-    if backend.member().is_some() {
-        let applied = commit(backend, context, Command::Trash { step }).await??;
-        wait_for_peers(backend, applied.epoch).await;
-        return Ok(());
-    }
-    let node = backend.node.clone();
-    let change = move || node.change_trash_locally(&step);
-    let deadline = context.deadline.restarted();
-    Ok(backend.run_blocking(&deadline, change).await??)
+    let committed = change_metadata(backend, context, |_| Ok(Command::Trash { step })).await?;
+    committed.wait_for_peers(backend).await;
+    Ok(())
 }

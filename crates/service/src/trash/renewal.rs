@@ -11,7 +11,7 @@ use ringwood_control::topology::Command;
 use ringwood_types::NamespaceId;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{ClusterSnapshot, RevisionRegister, commit};
+use crate::admin::{ClusterSnapshot, RevisionRegister, change_metadata};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -49,20 +49,12 @@ pub(super) async fn renew(
         RevisionRegister(backend)
             .update(None, &|_, _| Ok(()))
             .await?;
-        if backend.member().is_some() {
-            let command = Command::BeginRenewal {
-                namespace: id,
-                generation,
-            };
-            let committed = commit(backend, context, command).await;
-            committed.map_err(|error| error.with_outcome(Outcome::NotApplied))??;
-        } else {
-            let node = backend.node.clone();
-            let renew = move || node.renew_locally(id, generation);
-            backend
-                .run_blocking(&context.deadline.restarted(), renew)
-                .await??;
-        }
+        let command = Command::BeginRenewal {
+            namespace: id,
+            generation,
+        };
+        let committed = change_metadata(backend, context, |_| Ok(command)).await;
+        committed.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         requested = Some(generation);
     }
 }

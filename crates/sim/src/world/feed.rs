@@ -121,7 +121,9 @@ impl Workload for Feeds {
                 ..PolicyChange::default()
             };
             let member = sim.nodes[at].in_cluster();
-            if let Some(Ok(command)) = member.map(|up| up.cluster.update_namespace(name, &change)) {
+            if let Some(Ok(command)) =
+                member.map(|up| up.cluster.commands().update_namespace(name, &change))
+            {
                 control.propose(sim, command);
             }
             return self.schedule(sim, index, SECOND);

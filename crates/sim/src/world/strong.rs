@@ -234,7 +234,8 @@ impl World {
                 return Err((LIVENESS, "the strong namespace is not created".to_owned()));
             }
             let up = self.sim.nodes[0].up.iter();
-            let mut commands = up.flat_map(|up| up.cluster.create_namespace(NAMESPACE, &policy));
+            let mut commands =
+                up.flat_map(|up| up.cluster.commands().create_namespace(NAMESPACE, &policy));
             if let Some(command) = commands.next() {
                 self.control
                     .propose_at(&mut self.sim, 0, command, Duration::from_secs(1));

@@ -155,11 +155,12 @@ impl Operator {
         };
         let Some(first) = namespaces.named(FIRST) else {
             return cluster
+                .commands()
                 .create_namespace(FIRST, &policy(self.mix.is_strong[0]))
                 .ok();
         };
         let standby = policy(self.mix.is_strong[1]).with_role(follower_of(first.id, 0));
-        let command = cluster.create_namespace(SECOND, &standby).ok();
+        let command = cluster.commands().create_namespace(SECOND, &standby).ok();
         command.filter(|_| !self.mix.changes_mode)
     }
 

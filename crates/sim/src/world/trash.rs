@@ -61,7 +61,13 @@ impl Workload for TrashOperator {
                 return set_period(topology, PERIOD_MS);
             }
             create_and_drop(cluster, topology, BYSTANDER)
-                .or_else(|| cluster.drop_to_trash(name).ok().filter(|_| drops))
+                .or_else(|| {
+                    cluster
+                        .commands()
+                        .drop_to_trash(name)
+                        .ok()
+                        .filter(|_| drops)
+                })
                 .or_else(|| undrop(node, topology, name).filter(|_| undrops))
         });
         if let Some(command) = command {
@@ -168,8 +174,12 @@ fn set_period(topology: &Topology, period_ms: u64) -> Option<Command> {
 
 /// Returns the next command that gives the trash an entry `name`, unless it has one.
 fn create_and_drop(cluster: &Cluster, topology: &Topology, name: &str) -> Option<Command> {
-    let create = |_| cluster.create_namespace(name, &Policy::default());
-    let command = cluster.drop_to_trash(name).or_else(create).ok();
+    let create = |_| {
+        cluster
+            .commands()
+            .create_namespace(name, &Policy::default())
+    };
+    let command = cluster.commands().drop_to_trash(name).or_else(create).ok();
     command.filter(|_| entry(topology, name).is_none())
 }
 

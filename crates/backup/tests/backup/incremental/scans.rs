@@ -108,16 +108,20 @@ fn drop_to_trash(node: &Single, name: &str) -> impl FnOnce() {
     let period = TrashStep::SetPeriod {
         period_ms: super::DAY,
     };
-    node.node.change_trash_locally(&period).unwrap().unwrap();
+    node.node
+        .commit_locally(|_| Ok(ringwood_control::topology::Command::Trash { step: period }))
+        .unwrap();
     let id = node.node.namespace(name).unwrap().id();
-    node.node.drop_locally(name).unwrap().unwrap();
+    node.node
+        .commit_locally(|commands| commands.drop_to_trash(name))
+        .unwrap();
     let undrop = StagingRequest::Undrop {
         id,
         name: name.to_owned(),
         replaces: false,
         keeps_tokens: false,
     };
-    move || (node.node.stage_locally(&undrop, "job", b"1").unwrap()).unwrap()
+    move || node.node.stage_locally(&undrop, "job", b"1").unwrap()
 }
 
 fn lists(taken: &Taken, name: &str) -> bool {

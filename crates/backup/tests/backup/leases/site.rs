@@ -98,7 +98,7 @@ pub(super) fn restore(node: &Single, store: &Memory, id: &BackupId, hidden_secon
     }];
     let stage = |request| {
         let staged = node.node.stage_locally(&request, "job", b"");
-        staged.unwrap().unwrap();
+        staged.unwrap();
     };
     stage(StagingRequest::Create(staged.clone()));
     let hidden = node.node.namespace_admin().staged(NAME).unwrap();

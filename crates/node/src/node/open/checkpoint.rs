@@ -17,6 +17,7 @@ use ringwood_strong::log::{LOG_KEYSPACE, Store};
 use ringwood_types::NamespaceId;
 
 use super::super::Node;
+use super::super::commit::LocalChange;
 use crate::error::NodeError;
 use crate::namespace::EtcdRevisions;
 
@@ -53,9 +54,9 @@ impl Node {
         // start repeats all steps.
         self.skip_etcd_revisions()?;
         let lost = self.namespaces_with_lost_shards()?;
-        let skip = |before| Ok(Ok(skip_generations(before, &lost)));
-        let skipped = self.change_topology_locally(Some((REGISTER, present.as_slice())), &skip)?;
-        debug_assert!(skipped.is_ok(), "the change is never refused");
+        let mut change = LocalChange::begin(&self.shared)?;
+        let after = skip_generations(change.before.clone(), &lost);
+        change.store_with_register(&after, REGISTER, &present)?;
         tracing::info!(
             generation = self.shared.catalog.highest_generation().get(),
             "started from a checkpoint; strong namespaces continue in a new generation"

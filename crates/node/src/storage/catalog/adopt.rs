@@ -2,7 +2,7 @@
 //! topology.
 //!
 //! A cluster member does this with the committed topology. A standalone node does it with the result
-//! of a step of a restore or of the trash. A *hidden* namespace has a name that clients cannot
+//! of a command (`standalone`). A *hidden* namespace has a name that clients cannot
 //! address. A restore fills such a *staged* namespace and then renames it, and the *trash* keeps
 //! dropped namespaces hidden for a period.
 //!
@@ -12,15 +12,14 @@
 //! which is dropped afterwards.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_control::topology::{
-    self, Feature, Topology, is_hidden, is_in_trash, is_overwritten, replaced_name, staged_name,
+    self, is_hidden, is_in_trash, is_overwritten, replaced_name, staged_name,
 };
 use ringwood_lsm::Batch;
 use ringwood_types::NamespaceId;
 
-use super::{Catalog, HIGHEST_GENERATION, decode, put_namespace, put_next, write};
+use super::{Catalog, decode, put_namespace, put_next, write};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::storage::PartitionStore;
@@ -40,52 +39,6 @@ impl Catalog {
         self.retain(store, committed)
     }
 
-    /// Stores the result of a step of a restore or of the trash on a standalone node, atomically with `batch`. Returns
-    /// `false` and stores nothing if [`changes`](Self::changes) is no longer `based_on`.
-    pub(crate) fn adopt_staged(
-        &self,
-        store: &PartitionStore,
-        topology: &Topology,
-        based_on: u64,
-        mut batch: Batch,
-    ) -> Result<bool, NodeError> {
-        let mut next = self.lock();
-        if self.changes() != based_on {
-            return Ok(false);
-        }
-        let committed = Vec::from_iter(topology.namespaces().iter().cloned());
-        if topology.supports(Feature::GenerationFloors) {
-            self.store_floors(store, topology.floors())?;
-        }
-        // INVARIANT staging-2: after a crash in between, the restore still runs and discards the rest.
-        self.retain(store, &committed)?;
-        let (mut changed, groups) = (self.changed_by(&committed), topology.groups());
-        for known in self.list() {
-            let is_renewed = groups
-                .of(known.id)
-                .any(|one| one.generation != known.generation);
-            if is_renewed && changed.iter().all(|one| one.id != known.id) {
-                changed.push(Namespace::clone(&known));
-            }
-        }
-        for one in &mut changed {
-            one.generation = groups
-                .of(one.id)
-                .next()
-                .map(|group| group.generation)
-                .unwrap_or_default();
-        }
-        let highest = groups.highest_generation().get();
-        batch.put(
-            store.system().id(),
-            HIGHEST_GENERATION,
-            &highest.to_le_bytes(),
-        )?;
-        self.store_all(store, &mut next, changed, batch)?;
-        self.highest_generation.fetch_max(highest, Relaxed);
-        Ok(true)
-    }
-
     /// Seals hidden namespaces until they become visible again. Returns `false` if one is not hidden here.
     pub(crate) fn seal(&self, ids: &[NamespaceId]) -> bool {
         let _no_rename = self.lock();
@@ -99,7 +52,7 @@ impl Catalog {
     }
 
     /// Returns the namespaces that are new, or that get another name or policy.
-    fn changed_by(&self, committed: &[topology::Namespace]) -> Vec<Namespace> {
+    pub(super) fn changed_by(&self, committed: &[topology::Namespace]) -> Vec<Namespace> {
         let (names, mut changed) = (self.names.load(), Vec::new());
         for one in committed {
             let Some(policy) = decode(&one.policy) else {
@@ -141,7 +94,7 @@ impl Catalog {
         changed
     }
 
-    fn store_all(
+    pub(super) fn store_all(
         &self,
         store: &PartitionStore,
         next: &mut NamespaceId,

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use ringwood_control::topology::GenerationFloors;
 use ringwood_lsm::{Batch, Keyspace};
-use ringwood_types::NamespaceId;
 use ringwood_wire::Encoded;
 
 use super::{Catalog, damaged, write};
@@ -35,31 +34,24 @@ impl Catalog {
     /// Returns the floors of this standalone node.
     pub(crate) fn floors(&self) -> GenerationFloors {
         let next = self.lock();
-        self.floors_at(*next)
-    }
-
-    /// Like [`floors`](Self::floors), for a caller that holds the lock of the `next` id.
-    pub(super) fn floors_at(&self, next: NamespaceId) -> GenerationFloors {
         if let Some(stored) = self.floors.load_full() {
             return GenerationFloors::clone(&stored);
         }
         let names = self.names.load();
         let namespaces = names.all().map(|one| (one.id, one.name.as_str()));
-        GenerationFloors::infer(namespaces, next, self.highest_generation())
+        GenerationFloors::infer(namespaces, *next, self.highest_generation())
     }
 
-    /// Durably stores `floors`, unless they are unchanged. The caller holds the lock.
+    /// Durably stores `floors` in a batch of their own. The caller holds the lock.
     pub(super) fn store_floors(
         &self,
         store: &PartitionStore,
         floors: GenerationFloors,
     ) -> Result<(), NodeError> {
-        if self.floors.load().as_deref() != Some(&floors) {
-            let mut batch = Batch::new().allow_on_full_disk();
-            put(store.system(), &mut batch, &floors)?;
-            write(store.db(), &batch)?;
-            self.floors.store(Some(Arc::new(floors)));
-        }
+        let mut batch = Batch::new().allow_on_full_disk();
+        put(store.system(), &mut batch, &floors)?;
+        write(store.db(), &batch)?;
+        self.floors.store(Some(Arc::new(floors)));
         Ok(())
     }
 }

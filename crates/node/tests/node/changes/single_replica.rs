@@ -125,14 +125,15 @@ fn clocks_end_when_any_partition_grows_from_one_replica_whose_deletes_they_would
 
 fn drop_and_undrop(world: &World, name: &str, id: NamespaceId) {
     let node = world.node();
-    node.drop_locally(name).unwrap().unwrap();
+    node.commit_locally(|commands| commands.drop_to_trash(name))
+        .unwrap();
     let undrop = StagingRequest::Undrop {
         id,
         name: name.into(),
         replaces: false,
         keeps_tokens: false,
     };
-    node.stage_locally(&undrop, "test", &[]).unwrap().unwrap();
+    node.stage_locally(&undrop, "test", &[]).unwrap();
 }
 
 #[test]

@@ -165,7 +165,10 @@ impl StrongWorld {
             nodes == 1 || world.is_complete() && is_balanced
         });
         let (_, first) = cluster.machines[0].up.as_ref().unwrap();
-        let create = first.create_namespace(NAMESPACE, &policy(shards)).unwrap();
+        let create = first
+            .commands()
+            .create_namespace(NAMESPACE, &policy(shards))
+            .unwrap();
         cluster.propose(0, create).unwrap().unwrap();
         let machines = cluster.machines.iter().map(|one| one.up.as_ref().unwrap());
         let hosts = machines

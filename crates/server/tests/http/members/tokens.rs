@@ -260,7 +260,10 @@ async fn tokens_6_token_without_an_issuer_admits_the_cas_of_all_members_and_no_l
 async fn tokens_6_restart_of_a_standalone_node_admits_no_later_ca() {
     let cas = Cas::new();
     let server = Running::with(cas.server(&cas.first, &cas.second)).await;
-    server.node.tokens().create(token_without_issuer()).unwrap();
+    server
+        .node
+        .create_token_locally(token_without_issuer())
+        .unwrap();
     cas.until(server.address, &cas.first, None).await;
     let root = client(server.address, ROOT);
     let metrics = root

@@ -170,9 +170,9 @@ impl Churn {
         } else if !self.points.is_empty() && sim.random.chance(RESTORE) {
             StagingRequest::Create(namespaces)
         } else if id_of(topology, NAMESPACE).is_none() {
-            return cluster.create_namespace(NAMESPACE, &policy).ok();
+            return cluster.commands().create_namespace(NAMESPACE, &policy).ok();
         } else {
-            let command = cluster.drop_namespace(NAMESPACE).ok();
+            let command = cluster.commands().drop_namespace(NAMESPACE).ok();
             return command.filter(|_| sim.random.chance(DROP));
         };
         Some(Command::Stage {

@@ -240,7 +240,7 @@ pub(crate) fn create_multi_value_namespace(sim: &mut Sim, control: &mut ControlP
         .up
         .as_ref()
         .expect("it has founded the cluster");
-    let command = up.cluster.create_namespace(NAMESPACE, &policy);
+    let command = up.cluster.commands().create_namespace(NAMESPACE, &policy);
     let until = sim.time().after(Duration::from_secs(10));
     let propose = ClusterInput::Propose {
         tag: 0,

@@ -61,6 +61,7 @@ impl World {
             .expect("no fault has struck yet");
         let command = founder
             .cluster
+            .commands()
             .update_namespace(NAMESPACE, &change)
             .expect("the change is valid");
         self.control

@@ -86,8 +86,12 @@ pub(super) async fn end_long_stops(port: &Port) {
     loop {
         port.sleep(Duration::from_secs(1)).await;
         for stopped in timers.overdue(port.now(), port.node()) {
-            let resume =
-                move |cluster: &Cluster| cluster.change_role(&stopped, StoredRole::Primary).ok();
+            let resume = move |cluster: &Cluster| {
+                cluster
+                    .commands()
+                    .change_role(&stopped, StoredRole::Primary)
+                    .ok()
+            };
             propose(port, resume).await;
         }
     }
@@ -110,7 +114,12 @@ async fn find_copy(port: &Port) -> Option<(&'static str, NamespaceId)> {
     match port.node().namespace(SECOND) {
         Ok(copy) if source_of(&copy) == Some(source.id()) => return Some((FIRST, copy.id())),
         // A late proposal has created a copy of a former holder of the name.
-        Ok(_) => propose(port, |cluster| cluster.drop_namespace(SECOND).ok()).await,
+        Ok(_) => {
+            propose(port, |cluster| {
+                cluster.commands().drop_namespace(SECOND).ok()
+            })
+            .await
+        }
         Err(_) => {
             let policy = source
                 .policy()
@@ -119,6 +128,7 @@ async fn find_copy(port: &Port) -> Option<(&'static str, NamespaceId)> {
             let create = move |cluster: &Cluster| {
                 let generation = cluster.topology()?.floors().first_unused(FIRST).ok()?;
                 cluster
+                    .commands()
                     .create_namespace_at(SECOND, &policy, generation, None)
                     .ok()
             };
@@ -271,7 +281,7 @@ impl Run<'_> {
         if present.policy().term != term {
             return Some(Reply::Ended);
         }
-        let change = move |cluster: &Cluster| cluster.change_role(&present, wanted).ok();
+        let change = move |cluster: &Cluster| cluster.commands().change_role(&present, wanted).ok();
         let changed = self.commit(expected, change).await?;
         // A swap also makes both namespaces primaries, but under other names.
         let is_own = changed.policy().term == term + 1

@@ -31,8 +31,15 @@ impl Topology {
     #[must_use]
     pub fn with_groups(mut self, namespaces: &[StandaloneShards], highest: Generation) -> Self {
         let home = self.default_home(RegionId::FIRST);
+        // A choice visits all groups, so one choice for each namespace would take quadratic time.
+        let total: usize = namespaces.iter().map(|one| usize::from(one.shards)).sum();
+        let mut partitions = self.choose_homes(total, home).into_iter();
         for one in namespaces {
-            self.insert_groups(one.namespace, one.shards, one.generation, home, self.epoch);
+            let namespace = one.namespace;
+            for (shard, partition) in (0..one.shards).zip(&mut partitions) {
+                let id = GroupId { namespace, shard };
+                self.insert_group(id, partition, one.generation, home, self.epoch);
+            }
         }
         let groups = Arc::make_mut(&mut self.groups);
         groups.highest_generation = groups.highest_generation.max(highest);
@@ -96,7 +103,7 @@ impl Topology {
         region: Home,
         since: Epoch,
     ) {
-        for (shard, home) in (0..).zip(self.choose_homes(shards, region)) {
+        for (shard, home) in (0..).zip(self.choose_homes(shards.into(), region)) {
             let id = GroupId { namespace, shard };
             self.insert_group(id, home, generation, region, since);
         }
@@ -126,7 +133,7 @@ impl Topology {
     }
 
     /// Chooses home partitions so that each node is the preferred leader of its share of the groups.
-    pub(super) fn choose_homes(&self, shards: u16, region: Home) -> Vec<PartitionId> {
+    pub(super) fn choose_homes(&self, shards: usize, region: Home) -> Vec<PartitionId> {
         let primary = |id: PartitionId, region: Home| {
             let nodes = self.partitions[id.index()].intended();
             let votes = |node: &&NodeId| region == Home::Region(self.members.region_of(**node));

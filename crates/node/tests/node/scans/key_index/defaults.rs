@@ -61,7 +61,7 @@ fn namespace_gets_its_index_at_16_mib_and_keeps_it_after_a_crash() {
 fn restored_namespace_has_its_index_when_it_becomes_visible() {
     let world = World::new();
     let node = world.node();
-    let stage = |request| node.stage_locally(&request, "job", b"").unwrap().unwrap();
+    let stage = |request| node.stage_locally(&request, "job", b"").unwrap();
     let staged = vec![StagedNamespace {
         name: NS.into(),
         policy: Policy::default(),

@@ -1,21 +1,35 @@
-//! Validates namespace changes and turns them into commands for the metadata group.
+//! [`CommandBuilder`]: validates changes of namespaces, and turns them into commands.
 //!
-//! Once a command is committed, every node applies it to its own catalog.
+//! Standalone nodes and cluster members build the same commands. They differ in how they commit them.
 
 use ringwood_control::topology::{self, Command, Generation, Home, Topology};
 
-use super::Cluster;
 use crate::error::NodeError;
 use crate::namespace::{Namespace, Policy, PolicyChange, StoredRole};
+use crate::node::Node;
+use crate::node::staging::StagingRequest;
 use crate::storage::catalog::{self, policy_of};
 
-impl Cluster {
+/// Builds commands for one topology. [`Cluster::commands`](crate::Cluster::commands) and
+/// [`Node::commit_locally`] provide it.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandBuilder<'a> {
+    node: &'a Node,
+    /// `None` on a member that has not received the topology yet.
+    topology: Option<&'a Topology>,
+}
+
+impl<'a> CommandBuilder<'a> {
+    pub(crate) const fn new(node: &'a Node, topology: Option<&'a Topology>) -> Self {
+        Self { node, topology }
+    }
+
     /// Returns the command that creates a namespace.
     ///
     /// # Errors
-    /// The validation errors of
-    /// [`NamespaceAdmin::create`](crate::NamespaceAdmin::create).
-    pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
+    /// [`NodeError::InvalidNamespaceName`], [`NodeError::NamespaceExists`], [`NodeError::UnsupportedPolicy`],
+    /// [`NodeError::TooManyNamespaces`] or [`NodeError::NotUpgraded`].
+    pub fn create_namespace(self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
         self.create_namespace_at(name, policy, Generation::FIRST, None)
     }
 
@@ -25,13 +39,13 @@ impl Cluster {
     /// # Errors
     /// As [`create_namespace`](Self::create_namespace).
     pub fn create_namespace_at(
-        &self,
+        self,
         name: &str,
         policy: &Policy,
         generation: Generation,
         home: Option<Home>,
     ) -> Result<Command, NodeError> {
-        let shared = &self.cx.node.shared;
+        let shared = &self.node.shared;
         let policy = policy.clone().normalized();
         shared
             .catalog
@@ -41,10 +55,12 @@ impl Cluster {
         let (name, policy) = (name.to_owned(), catalog::encode(&policy));
         let own_region = |topology: &Topology| {
             let has_choice = topology.regions().iter().len() > 1;
-            has_choice.then(|| topology.default_home(topology.members().region_of(self.id())))
+            has_choice.then(|| {
+                topology.default_home(topology.members().region_of(self.node.identity().node))
+            })
         };
         Ok(
-            match (is_strong, home.or_else(|| own_region(self.topology()?))) {
+            match (is_strong, home.or_else(|| own_region(self.topology?))) {
                 (true, Some(home)) => Command::CreateHomedNamespace {
                     name,
                     policy,
@@ -67,13 +83,9 @@ impl Cluster {
     /// policy has changed since the revision that this node knows.
     ///
     /// # Errors
-    /// The validation errors of
-    /// [`NamespaceAdmin::update`](crate::NamespaceAdmin::update).
-    pub fn update_namespace(
-        &self,
-        name: &str,
-        change: &PolicyChange,
-    ) -> Result<Command, NodeError> {
+    /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`], [`NodeError::ProtectedNamespace`] or
+    /// [`NodeError::NotUpgraded`].
+    pub fn update_namespace(self, name: &str, change: &PolicyChange) -> Result<Command, NodeError> {
         let known = self.find_namespace(name)?;
         let old = policy_of(known)?;
         let policy = old.updated(change)?;
@@ -81,7 +93,7 @@ impl Cluster {
         if policy.routing != old.routing {
             // The first split raises the revision of the namespace, so this count holds at the commit.
             let shards = self
-                .topology()
+                .topology
                 .map_or(0, |one| one.groups().of(known.id).count());
             policy.check_rerouting(name == catalog::DEFAULT_NAMESPACE, shards)?;
         }
@@ -97,9 +109,9 @@ impl Cluster {
     /// one. The command is refused if the policy has changed since the revision that this node knows.
     ///
     /// # Errors
-    /// The validation errors of [`NamespaceAdmin::change_role`](crate::NamespaceAdmin::change_role).
+    /// [`NodeError::Role`], [`NodeError::NoSuchNamespace`] or [`NodeError::NotUpgraded`].
     pub fn change_role(
-        &self,
+        self,
         namespace: &Namespace,
         role: StoredRole,
     ) -> Result<Command, NodeError> {
@@ -117,10 +129,10 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`drop_namespace`](Self::drop_namespace).
-    pub fn drop_to_trash(&self, name: &str) -> Result<Command, NodeError> {
-        match self.topology() {
+    pub fn drop_to_trash(self, name: &str) -> Result<Command, NodeError> {
+        match self.topology {
             Some(topology) => Ok(Command::Trash {
-                step: self.cx.node.drop_step(topology, name)?,
+                step: self.node.drop_step(topology, name)?,
             }),
             None => self.drop_namespace(name),
         }
@@ -129,8 +141,11 @@ impl Cluster {
     /// Returns the command that deletes a namespace and all of its keys at once.
     ///
     /// # Errors
-    /// [`NodeError::NoSuchNamespace`] or [`NodeError::ProtectedNamespace`].
-    pub fn drop_namespace(&self, name: &str) -> Result<Command, NodeError> {
+    /// [`NodeError::NoSuchNamespace`], [`NodeError::DefaultNamespace`] or [`NodeError::ProtectedNamespace`].
+    pub fn drop_namespace(self, name: &str) -> Result<Command, NodeError> {
+        if name == catalog::DEFAULT_NAMESPACE {
+            return Err(NodeError::DefaultNamespace);
+        }
         let known = self.find_namespace(name)?;
         policy_of(known)?.check_unprotected(name, "dropped")?;
         let (id, revision) = (known.id, known.revision);
@@ -138,14 +153,34 @@ impl Cluster {
         Ok(Command::DropUnchangedNamespace { id, revision })
     }
 
-    /// Rejects a policy while a member may be unable to decode it.
-    fn check_features(&self, policy: &Policy) -> Result<(), NodeError> {
-        (policy.features()).try_for_each(|feature| self.cx.node.require(feature))
+    /// Returns the command that applies `request`, and sets the register `name` if it still has `revision`.
+    ///
+    /// # Errors
+    /// Those of [`Node::staging_step`], or [`NodeError::NoView`] without a topology.
+    pub fn stage(
+        self,
+        request: &StagingRequest,
+        name: &str,
+        revision: u64,
+        value: Box<[u8]>,
+    ) -> Result<Command, NodeError> {
+        let topology = self.topology.ok_or(NodeError::NoView)?;
+        Ok(Command::Stage {
+            register: name.to_owned(),
+            revision,
+            value,
+            step: self.node.staging_step(topology, request)?,
+        })
     }
 
-    fn find_namespace(&self, name: &str) -> Result<&topology::Namespace, NodeError> {
+    /// Rejects a policy while a member may be unable to decode it.
+    fn check_features(self, policy: &Policy) -> Result<(), NodeError> {
+        (policy.features()).try_for_each(|feature| self.node.require(feature))
+    }
+
+    fn find_namespace(self, name: &str) -> Result<&'a topology::Namespace, NodeError> {
         let mut known = self
-            .topology()
+            .topology
             .into_iter()
             .flat_map(|one| one.namespaces().iter());
         let found = known.find(|one| one.name == name && !topology::is_hidden(name));
