@@ -23,7 +23,8 @@
 //!   promotes the standby only if the standby has kept one term from before the demotion of the source. Two commands
 //!   in opposite directions each end the term that the other one needs.
 //! - `switch-2`: the source is demoted or replaced only in a stopped term that was fenced and then drained. Two
-//!   namespaces that follow each other are therefore equal, and either can be promoted.
+//!   namespaces that follow each other are therefore equal, and either can be promoted. The exception is a namespace
+//!   that has started from an older disk. It has the position that belongs to its data, and a switch keeps that one.
 //! - `switch-3`: no write of a feeder lands after the promotion, unless the goal is [`Goal::Force`]. Each earlier
 //!   term of the standby is fenced, and a drain leaves no write in doubt.
 

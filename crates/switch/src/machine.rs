@@ -163,7 +163,8 @@ impl Switch {
     fn on_standby(&mut self, term: Term, role: Role) -> Stage {
         self.standby = term;
         match role {
-            Role::Primary if self.attempts > 1 => Stage::Announce,
+            // The response to this command's promotion or swap was lost.
+            Role::Primary if self.is_committing => Stage::Announce,
             Role::Primary => Stage::End(Outcome::AlreadyPrimary),
             Role::Stopped => Stage::End(Outcome::Refused(Refusal::Stopped)),
             Role::Standby { .. } if self.goal == Goal::Force => Stage::EndFeeder,
@@ -179,9 +180,12 @@ impl Switch {
 
     fn on_source(&mut self, term: Term, role: Role) -> Stage {
         self.source = term;
-        // A concurrent swap has given the source's name to the standby.
         if self.source.uid == self.standby.uid {
-            return self.back_out(true);
+            return match self.goal {
+                // A concurrent swap has given the source's name to the standby.
+                Goal::Replace => self.back_out(true),
+                Goal::Promote | Goal::Force => Stage::End(Outcome::Refused(Refusal::OwnSource)),
+            };
         }
         if self.followed.as_ref() != Some(&self.source.uid) {
             return Stage::End(Outcome::Refused(Refusal::OtherSource));

@@ -73,7 +73,8 @@ pub enum Action {
     MarkFeed,
     /// Make the source a standby of the standby. The reply is [`Reply::Term`].
     Demote(Term),
-    /// Store the noted position in the source, so that it can follow without a copy. The reply is [`Reply::Done`].
+    /// Store the noted position in the source, so that it can follow without a copy. A source that has a position
+    /// keeps it (`switch-2`). The reply is [`Reply::Done`].
     StorePosition(Term),
     /// Make the standby a primary. The reply is [`Reply::Term`].
     Promote(Term),
@@ -112,7 +113,7 @@ pub enum Reply {
 pub enum Outcome {
     /// The standby has taken over.
     Switched,
-    /// The standby was a primary before this command changed anything.
+    /// The standby is a primary, and this command has not made it one.
     AlreadyPrimary,
     /// The roles permit no switch.
     Refused(Refusal),
@@ -129,6 +130,8 @@ pub enum Refusal {
     Stopped,
     /// The source's name belongs to another namespace than the one that was copied.
     OtherSource,
+    /// The addresses and the name of the source lead to the standby itself.
+    OwnSource,
     /// The source follows a third namespace, which keeps accepting writes.
     SourceIsStandby,
 }

@@ -116,6 +116,19 @@ fn outcome_is_true_after_a_failure_of_any_step_and_a_second_run_finishes() {
 }
 
 #[test]
+fn standby_that_its_mirror_releases_meanwhile_does_not_count_as_switched() {
+    let mut roles = Roles::new();
+    let mut switch = Switch::new(Goal::Promote);
+    while switch.action() != Action::CatchUp {
+        switch.advance(roles.perform(&switch.action(), 1));
+    }
+    roles.set(&roles.term(1), Role::Primary);
+    switch.advance(Reply::Ended);
+    switch.advance(roles.perform(&switch.action(), 1));
+    assert_eq!(switch.action(), Action::End(Outcome::AlreadyPrimary));
+}
+
+#[test]
 #[ignore = "slow"]
 fn switch_1_two_commands_never_make_two_primaries() {
     for second in [0, 1] {

@@ -37,6 +37,7 @@ def switch_to(stage: Stage, standby: Cluster) -> None:
     """Promotes `standby` under load. Afterwards, that object has the nodes of the old primary."""
     primary = stage.cluster
     destination = " ".join(f"--to-url={node.url}" for node in standby.nodes)
+    source = " ".join(f"--from-url={node.url}" for node in primary.nodes)
     command = f"mirror --all --follow {destination} {access('to')}"
     bystanders = [app for app in stage.apps() if isinstance(app, Bystander)]
     with Process(primary.command(command), Path("mirror-all.log")) as mirror:
@@ -44,7 +45,7 @@ def switch_to(stage: Stage, standby: Cluster) -> None:
         stage.await_progress()
         for bystander in bystanders:
             bystander.quorum_since = math.inf
-        standby.cli(f"namespace promote --all {access('from')}")
+        standby.cli(f"namespace promote --all {source} {access('from')}")
     check_refuses_writes(primary)
 
     primary.nodes, standby.nodes = standby.nodes, primary.nodes
@@ -70,7 +71,9 @@ def check_caught_up(stage: Stage, standby: Cluster, mirror: Process) -> None:
 def check_refuses_writes(cluster: Cluster) -> None:
     for node in cluster.nodes:
         status = cluster.request(node, "/kv/late", method="PUT", body=b"late").status
-        require(status == 409, f"a write to {node.name} of the old primary gets the status {status}")
+        require(
+            status == 409, f"a write to {node.name} of the old primary gets the status {status}"
+        )
 
 
 def change_mode(stage: Stage) -> None:

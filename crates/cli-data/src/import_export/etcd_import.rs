@@ -71,8 +71,9 @@ impl ImportEtcd {
         let target = Target::new(client.in_namespace(name)?, &retry)?;
         let snapshot = Snapshot::take(&mut source).context("nothing was imported")?;
         target.create(&mut source, &snapshot, self.replace, format)?;
-        let mut term = begin_term(&target.client, &retry, source.urls())
-            .with_context(|| format!("namespace {name} is empty; repeat the import"))?;
+        let mut term = begin_term(&target.client, &retry, &source).with_context(|| {
+            format!("namespace {name} refuses clients until a repeated import succeeds")
+        })?;
         let target = Target::new(term.client().clone(), &retry)?;
 
         let mut summary = Summary::start(format, "keys");

@@ -32,7 +32,7 @@
 //! - `mirror-3`: a position applies only to the two namespaces whose uids it has.
 //! - `mirror-4`: only the mirror that has started last feeds a namespace, or a prefix of it.
 //! - `mirror-5`: the source does not follow the destination, directly or through other namespaces.
-//! - `mirror-6`: without `--replace`, a mirror never takes back a destination that has been promoted.
+//! - `mirror-6`: a mirror takes back a promoted destination only at its start, and only with `--replace`.
 //! - `mirror-7`: if a write has an unknown outcome, its key is written again after that write has been fenced.
 
 mod all;
@@ -84,7 +84,7 @@ pub struct Mirror {
     #[arg(long, conflicts_with_all = ["source", "prefix", "newest_sibling"], requires = "to_url")]
     all: bool,
     /// Keep applying the source's changes. Ctrl-C then compares both sides and ends the mirror. An
-    /// eventual source needs the policy --keep-changes, which --all turns on.
+    /// eventual source needs the policy --keep-changes, which --all sets on every source that lacks it.
     #[arg(short, long)]
     follow: bool,
     /// Copy only the keys with this prefix. The destination does not become a standby, and keeps its

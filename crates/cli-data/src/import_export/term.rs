@@ -106,7 +106,7 @@ impl Term {
     /// # Errors
     /// As [`Self::take`].
     pub fn check(&self) -> Result<()> {
-        // The node may not have heard of this term yet.
+        // The node may not have applied this term yet.
         let seen = read_role(&self.client, &self.retry)?.current;
         match seen.uid == self.id.uid && seen.term <= self.id.term {
             true => Ok(()),
@@ -130,6 +130,17 @@ impl Term {
 pub fn read_role(client: &Client, retry: &Retry) -> Result<RoleReply> {
     let role = retry.run(|| client.admin().role(client.namespace()).wait());
     role.map_err(|error| explain_release(client, error))
+}
+
+/// Checks that the cluster can keep a standby. The client's namespace need not exist.
+///
+/// # Errors
+/// As [`read_role`].
+pub fn check_release(client: &Client, retry: &Retry) -> Result<()> {
+    match retry.run(|| client.admin().role(client.namespace()).wait()) {
+        Err(error) if !error.is(Code::NamespaceNotFound) => Err(explain_release(client, error)),
+        _ => Ok(()),
+    }
 }
 
 /// Gives the client's namespace a role, if it is in the `expected` term. Returns the new term.
@@ -192,7 +203,10 @@ pub fn explain_end(client: &Client, retry: &Retry, error: anyhow::Error) -> anyh
         ),
         Ok(present) if present.current.term > held.term => match present.role {
             NamespaceRole::Standby(following) => (
-                format!("has been taken by another {}", command_of(following.feeder)),
+                format!(
+                    "is being promoted, or has been taken by another {}",
+                    command_of(following.feeder)
+                ),
                 "only one command feeds a namespace; if two services run it, stop one for good",
             ),
             NamespaceRole::Primary | NamespaceRole::Stopped { .. } => (

@@ -29,6 +29,8 @@ pub(crate) struct Mirror {
 
 impl Mirror {
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        // With --all, each namespace has its own connections.
+        crate::config::raise_file_limit();
         let to = self.to.client(target)?;
         self.mirror.run(&target.client()?, &to, format)
     }

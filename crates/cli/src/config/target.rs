@@ -190,7 +190,7 @@ pub(crate) struct SourceCluster {
     /// Addresses of the source's cluster, as for --url. The default is those that the mirror has used.
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     from_url: Vec<String>,
-    /// Like --token-file, for the source.
+    /// Like --token-file, for the source. Needs --from-url if the source is in another cluster.
     #[arg(long, value_name = "FILE")]
     from_token_file: Option<PathBuf>,
     /// Like --ca-cert, for the source.
@@ -205,14 +205,21 @@ pub(crate) struct SourceCluster {
 }
 
 impl SourceCluster {
-    /// Creates a client of the source, for which a standby has `recorded` these addresses. The credentials of
-    /// `standby` go only to its own addresses.
+    /// Creates a client of the source, for which a standby has `recorded` these addresses. Any writer of the
+    /// standby can change them, so a token goes only to an address that the user has given.
     pub(crate) fn client(self, standby: &Target, recorded: &[String]) -> anyhow::Result<Client> {
         let mut target = standby.clone();
         let own = standby.client()?;
         if self.from_url.is_empty() && recorded.iter().any(|url| own.bases().contains(url)) {
             target.token_file = self.from_token_file.or(target.token_file);
             return target.client();
+        }
+        if self.from_url.is_empty() && self.from_token_file.is_some() {
+            let message = "--from-token-file needs --from-url; nothing was changed";
+            let help = format!(
+                "the standby names the addresses {recorded:?}, but any of its writers can change them"
+            );
+            return Err(UsageError::new(message).with_help(help).into());
         }
         let urls = match self.from_url.is_empty() {
             true => recorded.to_vec(),

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use super::standby::NamespaceRole;
 use crate::json::strict_json::objects;
 
 /// The start of an import.
@@ -13,6 +14,9 @@ pub struct EtcdImportBody {
     /// The revision of the source. All revisions that the namespace assigns are higher.
     #[schema(value_type = String)]
     pub revision: Value,
+    /// The role of a namespace that this request creates. The default is a primary.
+    #[serde(default)]
+    pub role: NamespaceRole,
 }
 
 /// Keys that are stored atomically. Repeating the request has no further effect.

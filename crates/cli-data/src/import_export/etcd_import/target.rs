@@ -59,8 +59,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Creates the namespace. Only a new one can start above the source's revision, so an existing one
-    /// is dropped first. That needs `may_replace` if it is in use.
+    /// Creates the namespace as a loading standby. Only a new one can start above the source's revision,
+    /// so an existing one is dropped first. That needs `may_replace` if it is in use.
     pub(super) fn create(
         &self,
         source: &mut Connection<'_>,
@@ -70,11 +70,15 @@ impl<'a> Target<'a> {
     ) -> Result<()> {
         let admin = self.client.admin();
         let name = self.client.namespace();
+        let role = NamespaceRole::Standby(loading(source));
         let old = match self
             .retry
             .run(|| admin.namespace(name).decode_as::<Value>().wait())
         {
-            Err(error) if error.is(Code::NamespaceNotFound) => return Ok(self.begin(snapshot)?),
+            Err(error) if error.is(Code::NamespaceNotFound) => {
+                term::check_release(&self.client, self.retry)?;
+                return Ok(self.begin(snapshot, &role)?);
+            }
             described => described?,
         };
         let mut settings = old["policy"].as_object().cloned().unwrap_or_default();
@@ -83,7 +87,7 @@ impl<'a> Target<'a> {
         });
         self.drop_namespace(source, snapshot, may_replace, format)?;
         let recreate = || {
-            self.begin(snapshot)?;
+            self.begin(snapshot, &role)?;
             if !settings.is_empty() {
                 self.retry
                     .run(|| admin.alter_namespace(name, &settings).wait())?;
@@ -145,9 +149,10 @@ impl<'a> Target<'a> {
         }
     }
 
-    fn begin(&self, snapshot: &Snapshot) -> Result<(), ClientError> {
+    fn begin(&self, snapshot: &Snapshot, role: &NamespaceRole) -> Result<(), ClientError> {
         let body = EtcdImportBody {
             revision: quoted(snapshot.revision),
+            role: role.clone(),
         };
         let admin = self.client.admin();
         let begin = || {
@@ -207,13 +212,8 @@ impl<'a> Target<'a> {
             "the import must create namespace {name} again, which revokes its tokens ({tokens}); pass \
              --replace, and create them again afterwards"
         );
-        // ORDER: a server that cannot import, as during an upgrade, must refuse before the drop. A new term
-        // in the same role shows that it can keep a standby.
-        if seen.role == NamespaceRole::Primary {
-            term::change_role(&self.client, self.retry, &seen.current, &seen.role)
-                .context("nothing was imported")?;
-        }
-        match self.begin(snapshot) {
+        // ORDER: a server that cannot import, as during an upgrade, must refuse before the drop.
+        match self.begin(snapshot, &NamespaceRole::Standby(loading(source))) {
             Err(error) if error.is(Code::NamespaceExists) || error.is(Code::OtherKind) => {}
             begun => begun.context("nothing was imported")?,
         }
@@ -275,19 +275,26 @@ impl Batch<'_> {
     }
 }
 
-/// Makes the new namespace of `client` a loading standby of the etcd at `urls`. A key that a client has
-/// written since its creation stays, and fails the comparison.
-pub(super) fn begin_term(client: &Client, retry: &Arc<Retry>, urls: Vec<String>) -> Result<Term> {
-    let following = Following {
-        feeder: Feeder::EtcdImport,
-        urls,
-        is_loading: true,
-        ..Following::default()
-    };
+/// Takes a term of the new namespace of `client`, which ends any other import into it.
+pub(super) fn begin_term(
+    client: &Client,
+    retry: &Arc<Retry>,
+    source: &Connection<'_>,
+) -> Result<Term> {
     let seen = term::read_role(client, retry)?;
-    let term = Term::take(client, retry, &seen, following)?;
+    let term = Term::take(client, retry, &seen, loading(source))?;
     term.fence()?;
     Ok(term)
+}
+
+/// Returns the state of a standby that is loading the keys of `source`.
+fn loading(source: &Connection<'_>) -> Following {
+    Following {
+        feeder: Feeder::EtcdImport,
+        urls: source.urls(),
+        is_loading: true,
+        ..Following::default()
+    }
 }
 
 fn encode(one: &KeyValue) -> EtcdItem {

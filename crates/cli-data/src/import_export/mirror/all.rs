@@ -75,7 +75,7 @@ pub(super) fn run(
         listed_at: Instant::now(),
         orphans: (BTreeSet::new(), Instant::now()),
     };
-    scheduler.list()?;
+    scheduler.list(scheduler.shared.options.replace)?;
     monitor.info(
         "tokens, the Redis scripts and functions of tokens with a scope, keys with a lease, and the \
          settings of the cluster are not copied",
@@ -140,7 +140,8 @@ impl Scheduler<'_> {
                 self.idle.insert(follower.name().to_owned(), follower);
             }
             if self.listed_at.elapsed() >= LIST_INTERVAL {
-                self.list()?;
+                // INVARIANT mirror-2, mirror-6: a later namespace may have the name of a dropped source.
+                self.list(false)?;
             }
             if !is_ending {
                 if !self.busy.values().any(|&is_copying| is_copying)
@@ -153,8 +154,9 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Reads the namespaces of both clusters, and gives each new source a follower.
-    fn list(&mut self) -> Result<()> {
+    /// Reads the namespaces of both clusters, and gives each new source a follower, which overwrites its
+    /// destination if it `may_replace`.
+    fn list(&mut self, may_replace: bool) -> Result<()> {
         self.listed_at = Instant::now();
         self.sources = self
             .fetch(&self.shared.from)
@@ -178,8 +180,8 @@ impl Scheduler<'_> {
         self.idle.retain(|name, _| self.sources.contains_key(name));
         for name in self.sources.keys() {
             if !self.busy.contains_key(name) && !self.idle.contains_key(name) {
-                self.idle
-                    .insert(name.clone(), Follower::new(name, &self.shared));
+                let follower = Follower::new(name, &self.shared, may_replace);
+                self.idle.insert(name.clone(), follower);
             }
         }
         self.warn_of_orphans();
@@ -228,7 +230,7 @@ impl Scheduler<'_> {
         for name in orphans.difference(known) {
             self.monitor.warn(&format!(
                 "{name}: the source has been dropped, and its standby stays, because it may be the last \
-                 copy; drop or promote the standby"
+                 copy; drop the standby, or promote it with --force"
             ));
         }
         *known = orphans;

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use ringwood_api::error::Code;
 use ringwood_api::json::EntryReply;
+use ringwood_cli_core::ui::human;
 
 use super::delivered::Delivered;
 use super::link::{Differences, Link, Walk};
@@ -13,6 +15,7 @@ use super::position::Doubt;
 use super::side::{Kind, Scan, key_of};
 use super::write::States;
 use crate::import_export::import::now_ms;
+use crate::import_export::term::refusal;
 
 /// A key that expires within this time may be missing on either side, in milliseconds.
 const EXPIRY_MARGIN_MS: u64 = 5000;
@@ -67,6 +70,32 @@ impl Link {
         }
         self.walk = None;
         self.finish_walk(Phase::Comparing)
+    }
+
+    /// Compares both sides if other clients may have written the destination, because an earlier mirror
+    /// left it as a primary. The feed does not correct such writes.
+    ///
+    /// # Errors
+    /// Also if the destination has keys that the source lacks.
+    pub(crate) fn compare_if_shared(&mut self) -> Result<()> {
+        if self.position.may_delete {
+            return Ok(());
+        }
+        let Differences { corrected, spared } = self.compare()?;
+        if corrected > 0 {
+            let count = human::count(corrected);
+            let warning = format!("keys that differed and were copied again: {count}");
+            self.monitor.warn(&warning);
+        }
+        if spared > 0 {
+            return Err(refusal(
+                Code::NamespaceNotEmpty,
+                format!("keys that only the standby has: {}", human::count(spared)),
+                "write those keys to the source, or run the mirror once with --replace, which deletes them",
+            ));
+        }
+        self.position.may_delete = true;
+        self.save()
     }
 
     /// Copies the keys without the feed. It continues after the last key of the position.

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use ringwood_api::error::Code;
+use ringwood_api::json::Feeder;
 use ringwood_cli_core::client::split_siblings;
 use ringwood_cli_core::outcome::UsageError;
 use ringwood_cli_core::ui::human;
@@ -65,7 +66,7 @@ pub(super) fn check_replace(destination: &Side) -> Result<()> {
 }
 
 /// Checks that the source's present keys fit. It scans them only if the destination has a lower limit.
-pub(super) fn check_keys(source: &Side, destination: &Side) -> Result<()> {
+pub(super) fn check_keys(source: &Side, destination: &Side, feeder: Feeder) -> Result<()> {
     let len_max = value_len_max(destination)?;
     let own_quota = source.policy.bytes_max.unwrap_or(u64::MAX);
     let quota = (destination.policy.bytes_max).filter(|&quota| quota < own_quota);
@@ -83,10 +84,11 @@ pub(super) fn check_keys(source: &Side, destination: &Side) -> Result<()> {
                 value.collection.filter(|_| !destination.is_strong())
             {
                 let what = format!("the Redis {kind} {}", printable(&key));
-                (
-                    what,
-                    "choose a strong destination, or select other keys with --prefix".to_owned(),
-                )
+                let help = match feeder {
+                    Feeder::ModeChange => "delete the Redis collections, and repeat the command",
+                    _ => "choose a strong destination, or select other keys with --prefix",
+                };
+                (what, help.to_owned())
             } else if len > len_max {
                 let what = format!(
                     "the value of {}, which has {}",

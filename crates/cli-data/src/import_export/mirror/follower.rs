@@ -65,8 +65,10 @@ pub(super) struct Follower {
     shared: Arc<Shared>,
     link: Option<Box<Link>>,
     state: State,
-    /// Whether a link has started. `--replace` applies only until then.
+    /// Whether a link has started.
     has_started: bool,
+    /// Whether `--replace` applies until then.
+    may_replace: bool,
     listed: Option<Listed>,
     /// A listing from before this time does not cause a change of the policy.
     settings_due: Instant,
@@ -75,13 +77,14 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(name: &str, shared: &Arc<Shared>) -> Self {
+    pub(super) fn new(name: &str, shared: &Arc<Shared>, may_replace: bool) -> Self {
         Self {
             name: name.to_owned(),
             shared: Arc::clone(shared),
             link: None,
             state: State::Copying,
             has_started: false,
+            may_replace,
             listed: None,
             settings_due: Instant::now(),
             due: Instant::now(),
@@ -175,7 +178,16 @@ impl Follower {
         let to = shared.to.in_namespace(&self.name)?;
         let retry = &monitor.retry;
         let describe = || retry.run(|| from.admin().namespace(&self.name).wait());
-        let mut source = describe().context("cannot use the source")?.policy;
+        let described = describe().context("cannot use the source")?;
+        // The destination would be an empty primary until the source can be read.
+        if matches!(&described.role, NamespaceRole::Standby(source) if source.is_loading) {
+            return Err(refusal(
+                Code::NamespaceLoading,
+                "the source is still loading its own first copy".to_owned(),
+                "this mirror begins when that copy is complete",
+            ));
+        }
+        let mut source = described.policy;
         if !shared.options.is_single_copy && policy::keep_changes(&from, &source, retry)? {
             monitor.warn("the source lacked --keep-changes, which is now 1d");
             source = describe().context("cannot use the source")?.policy;
@@ -184,7 +196,8 @@ impl Follower {
 
         let options = Options {
             // INVARIANT mirror-6: a later attempt must not take back a promoted namespace.
-            replace: shared.options.replace && !self.has_started,
+            replace: self.may_replace && !self.has_started,
+            is_restart: self.has_started,
             ..shared.options.clone()
         };
         let mut link = Link::open(&from, &to, options, &monitor)?;
@@ -270,10 +283,12 @@ fn prepare_standby(to: &Client, source: &Policy, monitor: &Monitor, format: Form
         found => found.context("cannot use the destination")?,
     };
     let is_untouched = found.term == 0 && found.role == NamespaceRole::Primary;
-    if !is_untouched
-        || !policy::differ_for_good(source, &found.policy)
-        || !Side::open(to, "", Arc::clone(retry))?.is_empty()?
-    {
+    if !is_untouched || !policy::differ_for_good(source, &found.policy) {
+        return Ok(());
+    }
+    // A key with a lease, such as a lock, also shows that the namespace is in use.
+    let side = Side::open(to, "", Arc::clone(retry))?;
+    if side.scan(true, None).next_with_leased()?.is_some() {
         return Ok(());
     }
     if to.chosen_namespace().is_some() {

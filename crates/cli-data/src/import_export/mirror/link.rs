@@ -33,6 +33,9 @@ pub(crate) struct Options {
     pub(crate) newest_sibling: bool,
     /// Whether the link may overwrite a destination that does not follow the source.
     pub(crate) replace: bool,
+    /// Whether this process has fed the destination before. It then leaves a primary alone, even with
+    /// `replace`, because the user gave the command before that promotion (`mirror-6`).
+    pub(crate) is_restart: bool,
     pub(crate) feeder: Feeder,
     /// Whether the destination is about to take over. A mirror that restarts then leaves it the term.
     pub(crate) is_switch: bool,

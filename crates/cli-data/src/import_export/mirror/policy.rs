@@ -67,9 +67,10 @@ pub(super) fn create_like(to: &Client, source: &Policy, retry: &Retry) -> Result
     }
 }
 
-/// Turns on the change feed of an eventual namespace that has none. Returns whether it did.
+/// Sets the window of the change feed of a namespace without `--keep-changes`. Returns whether it did. A strong
+/// namespace would otherwise keep its changes only for its history, which few outages fit into.
 pub(super) fn keep_changes(client: &Client, policy: &Policy, retry: &Retry) -> Result<bool> {
-    if policy.mode == "strong" || policy.keep_changes_seconds.is_some() {
+    if policy.keep_changes_seconds.is_some() {
         return Ok(false);
     }
     let name = client.namespace();
@@ -116,10 +117,12 @@ pub(super) fn differ_for_good(one: &Policy, other: &Policy) -> bool {
 /// Describes the gaps in the settings that are fixed at creation.
 pub(super) fn fixed_gaps(source: &Policy, copy: &Policy) -> Vec<String> {
     let mut gaps = Vec::new();
-    if source.mode == "strong" && copy.mode != "strong" {
+    let kinds = [source, copy].map(|policy| Kind::of(&policy.conflicts));
+    // A strong namespace holds the totals of counters, but refuses their requests.
+    let needs_its_mode = source.mode == "strong" || kinds[0] == Kind::Counters;
+    if needs_its_mode && copy.mode != source.mode {
         gaps.push(gap("--mode", Some(&source.mode), Some(&copy.mode)));
     }
-    let kinds = [source, copy].map(|policy| Kind::of(&policy.conflicts));
     if kinds == [Kind::Values, Kind::Siblings] {
         gaps.push(gap(
             "--conflicts",
@@ -247,6 +250,11 @@ mod tests {
                 "--mode eventual instead of strong",
             ),
             (json!({"mode": "eventual"}), json!({"mode": "strong"}), ""),
+            (
+                json!({"mode": "eventual", "conflicts": "pn-counter"}),
+                json!({"mode": "strong"}),
+                "--mode strong instead of eventual",
+            ),
             (
                 json!({"default_ttl": 60}),
                 json!({"default_ttl": 90}),

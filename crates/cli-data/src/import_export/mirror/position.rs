@@ -74,6 +74,8 @@ pub(super) struct Stored {
     /// Identifies the write that has stored the position.
     pub(super) serial: u64,
     age_ms: Option<u64>,
+    /// The lag that the destination reports, which includes the age.
+    pub(super) lag_ms: Option<u64>,
 }
 
 impl Position {
@@ -118,6 +120,7 @@ impl Stored {
             position: state.and_then(|state| serde_json::from_str(&state).ok()),
             serial: reply.serial,
             age_ms: reply.age_ms,
+            lag_ms: reply.lag_ms,
         })
     }
 

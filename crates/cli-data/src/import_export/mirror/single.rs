@@ -19,8 +19,8 @@ use crate::import_export::term::read_role;
 
 /// How long a request for changes waits if there are none, in milliseconds.
 const WAIT_MS: u64 = 1000;
-/// The pause between two looks at a switch. A switch also signs the position within this time after it
-/// has taken the term.
+/// The time between two checks whether a switch is still running. A switch usually also stores its
+/// position within this time after it has taken the term.
 const SWITCH_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Mirrors the namespace of `from` to that of `to`.
@@ -40,6 +40,7 @@ pub(super) fn run(
             continue;
         }
         link.start()?;
+        options.is_restart = true;
         let error = match copy(&mut link, &mut ctrl_c) {
             Ok(outcome) => return Ok(outcome),
             Err(error) => link.explain(error),

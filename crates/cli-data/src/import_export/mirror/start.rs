@@ -1,5 +1,7 @@
 //! Starts a [`Link`]: decides between resuming and a new copy, and takes the destination's term.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use ringwood_api::error::Code;
 use ringwood_api::json::{Feeder, Following, NamespaceRole, PositionBody, RoleReply};
@@ -15,8 +17,8 @@ use crate::import_export::term::{Term, command_of, read_role, refusal};
 
 /// The advice for a destination whose source has changed. The source may have lost its keys.
 pub(super) const CHECK_THE_SOURCE: &str = "check the source first, because the destination may have the \
-    last copy of its keys, and `ringwood namespace promote` makes that copy writable; --replace instead \
-    makes the destination equal to the source, even if the source is empty";
+    last copy of its keys, and `ringwood namespace promote --force` makes that copy writable; a mirror \
+    with --replace instead makes the destination equal to the source, even if the source is empty";
 const OVERWRITE: &str = "check the order of the arguments; --replace overwrites the destination, and \
     deletes its keys that the source lacks";
 
@@ -41,7 +43,13 @@ impl Link {
             // A standby that is loading serves only the requests that name its term.
             self.destination.client = self.destination.client.with_term(&seen.current)?;
         }
-        cycle::check(&self.source, &self.destination, &self.options.prefix)?;
+        if let Err(cycle) = cycle::check(&self.source, &self.destination, &self.options.prefix) {
+            // After a planned switch, the remedy for a cycle would undo the switch.
+            let position = Stored::read(&self.destination, "")?.position;
+            let promotion = (self.find_promotion(&seen, position.as_ref()))
+                .filter(|_| has_code(&cycle, Code::NamespaceIsStandby));
+            return Err(promotion.unwrap_or(cycle));
+        }
         let plan = self.plan(&seen);
         self.destination.client = self.destination.without_term()?;
         let plan = plan?;
@@ -98,12 +106,13 @@ impl Link {
             Some(error) => Some(error),
             None => self.find_obstacle(seen, stored.position.as_ref())?,
         };
+        let may_replace = self.options.replace && !(is_promoted && self.options.is_restart);
         match obstacle {
             // Other clients may have emptied a destination that is no standby.
             None if stored.position.is_some() && (is_guarded || !is_empty) => {
                 return Ok(Plan::Resume(Box::new(stored)));
             }
-            Some(error) if !self.options.replace && (is_promoted || !is_empty) => {
+            Some(error) if !may_replace && (is_promoted || !is_empty) => {
                 return Err(error);
             }
             _ => {}
@@ -112,7 +121,7 @@ impl Link {
             (self.source.peek_feed(None)).context("cannot read the changes of the source")?;
             self.refuse_gaps()?;
         }
-        fit::check_keys(&self.source, &self.destination)?;
+        fit::check_keys(&self.source, &self.destination, self.options.feeder)?;
         Ok(Plan::Copy { is_empty })
     }
 
@@ -152,7 +161,8 @@ impl Link {
         position: Option<&Position>,
     ) -> Option<anyhow::Error> {
         let is_primary = self.is_whole() && seen.role == NamespaceRole::Primary;
-        if !is_primary || position?.released == Some(seen.current.term) {
+        let is_released = position?.released == Some(seen.current.term);
+        if !is_primary || is_released && !self.options.is_restart {
             return None;
         }
         Some(refusal(
@@ -208,7 +218,8 @@ impl Link {
             return match &seen.role {
                 NamespaceRole::Standby(following) if following.is_loading => Ok(None),
                 _ => refuse(
-                    "has lost data, and with it its position".to_owned(),
+                    "has no position, because it has lost data or a command was interrupted"
+                        .to_owned(),
                     CHECK_THE_SOURCE,
                 ),
             };
@@ -241,8 +252,14 @@ impl Link {
             return Ok(());
         }
         let message = format!("{}; nothing was changed", policy::describe_gaps(&gaps));
-        let help = "correct the destination, or drop it so that the mirror creates it; to accept this, \
-                    add --allow-loss policy";
+        let remedy = match self.destination.client.chosen_namespace() {
+            Some(_) => "correct the destination, or drop it so that the mirror creates it",
+            None => {
+                "correct the destination; to change the mode of a standby, first run `ringwood namespace \
+                 promote default --force`"
+            }
+        };
+        let help = format!("{remedy}; to accept this, add --allow-loss policy");
         Err(UsageError::new(message).with_help(help).into())
     }
 
@@ -273,6 +290,8 @@ impl Link {
         } else {
             planned
         };
+        // A mirror that keeps restarting without progress must not reset the reported lag.
+        self.status.lag = (stored.lag_ms).map(|lag| (Duration::from_millis(lag), Instant::now()));
         self.position = stored.position.unwrap_or_default();
         self.collections = Collections::default();
         let was_released = self.position.released.take().is_some();

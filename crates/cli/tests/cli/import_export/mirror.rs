@@ -2,6 +2,7 @@
 
 mod all;
 mod faults;
+mod promotion;
 mod standby;
 
 use std::io::{BufRead, BufReader};

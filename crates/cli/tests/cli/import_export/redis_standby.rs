@@ -116,7 +116,7 @@ fn follow_5_broken_stream_erases_no_write_of_a_client() {
         encode(&["del", "own"], &mut stream);
         _ = link.write_all(&stream);
         _ = link.shutdown(Shutdown::Both);
-        import.join().unwrap().assert_stderr("has been promoted");
+        import.join().unwrap().assert_stderr("promoted");
     });
     assert_eq!(redis_reply(&redis, "GET own\r\nGET text"), "1 hello");
     node.run(&["import", "redis", &url])

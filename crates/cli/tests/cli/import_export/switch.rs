@@ -83,6 +83,17 @@ fn planned_switch_loses_nothing_and_the_old_primary_follows_without_a_copy() {
         must(&a, &format!("-n {name} put late 2"));
         must(&a, &format!("-n {name} delete gone"));
     }
+    // One source that cannot switch keeps all others in their roles.
+    must(&a, "namespace create lost --mode strong");
+    make_standby(&a, &b, "lost");
+    must(&a, "namespace drop lost --yes");
+    attempt(&b, "namespace promote --all").assert_exit(3, "lost was not promoted");
+    for name in ["carts", "orders"] {
+        assert_eq!(describe(&b, name)["role"]["state"], "standby");
+        must(&a, &format!("-n {name} put other 1"));
+    }
+    must(&b, "namespace drop lost --yes");
+
     must(&b, "namespace promote --all").assert_stderr("mirror orders orders --follow --to-url");
     for name in ["carts", "orders"] {
         must(&b, &format!("-n {name} get late")).assert_stdout("2");

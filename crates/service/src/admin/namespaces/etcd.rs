@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_control::topology::{Generation, Refused, Topology};
-use ringwood_node::{EtcdRevisions, Mode, Namespace, NodeError, Policy, PolicyChange};
+use ringwood_api::json::NamespaceRole;
+use ringwood_control::topology::{Feature, Generation, Refused, Topology};
+use ringwood_node::{EtcdRevisions, Mode, Namespace, NodeError, Policy, PolicyChange, StoredRole};
 use ringwood_strong::model::Revision;
 use tokio::time::{Instant, sleep};
 
+use super::roles::stored_role;
 use super::{Namespaces, POLL_INTERVAL};
 use crate::admin::RevisionRegister;
 use crate::context::RequestContext;
@@ -24,17 +26,23 @@ impl Namespaces<'_> {
         name: &str,
     ) -> Result<Arc<Namespace>> {
         self.record_etcd_revisions(Some(name)).await?;
-        self.prepare_for_etcd(context, name, Generation::FIRST)
+        self.prepare_for_etcd(context, name, Generation::FIRST, &StoredRole::Primary)
             .await
     }
 
     /// Like [`for_etcd`](Self::for_etcd), for a namespace whose generation must follow that of `revision`.
+    /// A new namespace has `role` from its start, so that no client can use it before the import.
     pub(crate) async fn for_etcd_import(
         self,
         context: &RequestContext<'_>,
         name: &str,
         revision: Revision,
+        role: &NamespaceRole,
     ) -> Result<Arc<Namespace>> {
+        let role = stored_role(role)?;
+        if role != StoredRole::Primary {
+            self.backend.node.require(Feature::Standbys)?;
+        }
         // ORDER: `import etcd` drops the namespace after `NAMESPACE_EXISTS`, so other refusals come first.
         let generation = Generation::of_index(revision.get())
             .after(0)
@@ -49,7 +57,9 @@ impl Namespaces<'_> {
             };
             register.update(None, &begin).await?;
         }
-        let namespace = self.prepare_for_etcd(context, name, generation).await?;
+        let namespace = self
+            .prepare_for_etcd(context, name, generation, &role)
+            .await?;
         // A client may have created the namespace meanwhile.
         self.check_import(&namespace, generation, revision).await?;
         Ok(namespace)
@@ -57,7 +67,7 @@ impl Namespaces<'_> {
 
     /// Makes sure that the revisions which clients have seen are on record. No client
     /// has used the namespace `unused`.
-    pub(super) async fn record_etcd_revisions(self, unused: Option<&str>) -> Result<EtcdRevisions> {
+    pub(crate) async fn record_etcd_revisions(self, unused: Option<&str>) -> Result<EtcdRevisions> {
         let register = RevisionRegister(self.backend);
         register.update(unused, &|_, _| Ok(())).await
     }
@@ -92,6 +102,7 @@ impl Namespaces<'_> {
         context: &RequestContext<'_>,
         name: &str,
         generation: Generation,
+        role: &StoredRole,
     ) -> Result<Arc<Namespace>> {
         loop {
             let prepared = match self.backend.node.namespace(name) {
@@ -108,7 +119,7 @@ impl Namespaces<'_> {
                     self.update(context, name, change).await.map(drop)
                 }
                 Err(NodeError::NoSuchNamespace { .. }) => {
-                    let policy = Policy {
+                    let mut policy = Policy {
                         mode: Mode::Strong,
                         keep_versions_seconds: Some(KEEP_SECONDS),
                         history_seconds: Some(KEEP_SECONDS),
@@ -116,6 +127,9 @@ impl Namespaces<'_> {
                         tenant: self.new_tenant(),
                         ..Policy::default()
                     };
+                    if *role != StoredRole::Primary {
+                        policy = policy.with_role(role.clone());
+                    }
                     self.add(context, name.to_owned(), policy, generation, None)
                         .await
                         .map(drop)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_api::json::NamespaceRole;
 use ringwood_node::Namespace;
 use ringwood_strong::model::{
     Event, Item, KeyRange, LeaseId, Nested, NestedPart, NestedResult, Revision, Step, StepResult,
@@ -87,10 +88,15 @@ impl Guarded<'_, Namespaces<'_>> {
         context: &RequestContext<'_>,
         name: &str,
         revision: Revision,
+        role: &NamespaceRole,
     ) -> Result<Arc<Namespace>> {
         let (namespaces, pass) =
             self.enter(context, Operation::NamespaceCreate, Target::namespace(name))?;
-        pass.finish(namespaces.for_etcd_import(context, name, revision).await)
+        pass.finish(
+            namespaces
+                .for_etcd_import(context, name, revision, role)
+                .await,
+        )
     }
 }
 

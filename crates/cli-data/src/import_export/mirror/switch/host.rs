@@ -122,7 +122,7 @@ impl Host {
                 self.set_role(Side::Source, term, role)
             }
             Action::ForgetPosition(term) => self.store_position(term, &PositionBody::default()),
-            Action::StorePosition(term) => self.store_position(term, &self.reverse_position),
+            Action::StorePosition(term) => self.store_reverse_position(term),
             Action::Promote(term) => {
                 let promoted = self.set_role(Side::Standby, term, NamespaceRole::Primary);
                 self.pause = self.stopped_at.map(|start| start.elapsed());
@@ -176,6 +176,7 @@ impl Host {
         link.start()?;
         link.catch_up()?;
         if !is_mode_change {
+            link.compare_if_shared()?;
             // The first call turns the standby's own feed on, which must not prolong the pause.
             link.reverse_position()?;
         }
@@ -226,12 +227,26 @@ impl Host {
             return reply;
         }
         let detail = format!(
-            "these nodes of {} do not respond, and may hold writes that the other nodes lack: {}",
+            "these nodes of {} are down, or hold writes that the other nodes may lack: {}",
             name_of(side),
             unconfirmed.join(", ")
         );
         self.error = Some(ClientError::new(Code::Unavailable, &detail).into());
         Reply::Unconfirmed
+    }
+
+    /// Stores the noted position if the source has the empty one that [`Action::ForgetPosition`] leaves.
+    ///
+    /// INVARIANT switch-2: any other source may have started from an older disk, and lack writes before the mark.
+    fn store_reverse_position(&self, term: Term) -> Result<Reply> {
+        let client = self.client(Side::Source)?;
+        let stored = request(|| client.admin().position(client.namespace(), POSITION).wait())
+            .context("cannot read the position of the source")?;
+        let is_forgotten = stored.state.is_none() && stored.serial > 0;
+        if !is_forgotten {
+            return Ok(Reply::Done);
+        }
+        self.store_position(term, &self.reverse_position)
     }
 
     fn store_position(&self, term: Term, body: &PositionBody) -> Result<Reply> {

@@ -18,6 +18,7 @@ use serde_json::json;
 
 use super::barrier::{Barrier, OtherFailed};
 use super::host::{COPY_PATIENCE, Host, Report, request};
+use crate::import_export::mirror::link::has_code;
 use crate::import_export::mirror::{Monitor, Options, POSITION};
 use crate::import_export::term;
 
@@ -31,7 +32,8 @@ pub struct Promote {
     /// Name of the standby.
     #[arg(required_unless_present = "all")]
     name: Option<String>,
-    /// Promote every standby of the cluster. All sources stop before any standby is promoted.
+    /// Promote every standby of the cluster. All sources stop before any standby is promoted. Without
+    /// --force, a standby whose source has another name is left out.
     #[arg(long, conflicts_with = "name")]
     all: bool,
     /// Promote without contacting the source. The writes within the lag are lost, and the source may still
@@ -59,7 +61,19 @@ impl Promote {
     /// If a standby was not promoted. The error says whether anything has changed.
     pub fn run(self, client: &Client, connect: &Connect<'_>, format: Format) -> Result<Exit> {
         let mut standbys = Vec::new();
+        let mut exit = Exit::Done;
         for (name, following) in self.select(client, format)? {
+            // Any writer of a namespace can name its source, which a switch then reads and stops.
+            let other = (following.namespace.as_ref()).filter(|source| **source != name);
+            if let Some(source) = other.filter(|_| self.all && !self.force) {
+                let warning = format!(
+                    "{name} stays a standby, because its source {source:?} has another name; to promote \
+                     it, run `ringwood namespace promote {name}`"
+                );
+                output::warn(format, &warning);
+                exit = Exit::Partial;
+                continue;
+            }
             standbys.push(self.prepare(client.in_namespace(&name)?, following, connect)?);
         }
         if self.force && !standbys.is_empty() && !self.confirm_force(&standbys, format)? {
@@ -70,8 +84,18 @@ impl Promote {
         let (planned, alone): (Vec<_>, Vec<_>) =
             standbys.into_iter().partition(|one| one.source.is_some());
         self.promote(&planned, format)?;
+        if planned.len() > 1 {
+            let advice =
+                "one `ringwood mirror --all --follow` from this cluster can replace these mirrors";
+            output::info(format, advice);
+        }
+        for standby in alone.iter().filter(|_| !self.force) {
+            let loss = standby.describe_loss();
+            let warning = format!("{loss}; this command cannot stop the source of an import");
+            output::warn(format, &warning);
+        }
         self.promote(&alone, format)?;
-        Ok(Exit::Done)
+        Ok(exit)
     }
 
     fn select(&self, client: &Client, format: Format) -> Result<Vec<(String, Following)>> {
@@ -217,19 +241,16 @@ impl Standby {
             Outcome::Refused(why) => return Err(refusal(name, why)),
             Outcome::Aborted => (
                 "was not promoted, and its source keeps its role",
-                "repeat the command when all nodes respond; --from-url and --from-token-file say how to \
-                 reach the source. If the source is lost, --force promotes the standby without the writes \
-                 within its lag",
+                help_after_abort(report.error.as_ref()).to_owned(),
             ),
             Outcome::Unfinished => (
                 "may not be promoted yet, and its source may already refuse writes",
-                "repeat the command, which finishes the switch",
+                "repeat the command, which finishes the switch".to_owned(),
             ),
         };
         let cause =
             (report.error).unwrap_or_else(|| anyhow!("another command keeps changing the roles"));
         let message = format!("{name} {state}: {}", output::error_chain(&cause));
-        let help = help.to_owned();
         Err(cause.context(Restated { message, help }))
     }
 
@@ -273,13 +294,32 @@ impl Standby {
             Some(source) => (source.bases(), ""),
             None => (&self.following.urls[..], " --replace"),
         };
+        let [token, to_token] = match self.client.options().token {
+            Some(_) => [" --token-file FILE", " --to-token-file FILE"],
+            None => ["", ""],
+        };
         Some(format!(
-            "ringwood --url {} mirror {} {old} --follow{replace} --to-url {}",
+            "ringwood --url {}{token} mirror {} {old} --follow{replace} --to-url {}{to_token}",
             self.client.bases().join(","),
             self.client.namespace(),
             old_urls.join(",")
         ))
     }
+}
+
+/// Returns the next action after a switch that has changed nothing because of `error`.
+fn help_after_abort(error: Option<&anyhow::Error>) -> &str {
+    if let Some(restated) = error.and_then(anyhow::Error::downcast_ref::<Restated>) {
+        return &restated.help;
+    }
+    let is = |code| error.is_some_and(|error| has_code(error, code));
+    if is(Code::Unauthorized) || is(Code::Forbidden) {
+        return "both clusters need the token of an administrator; give that of the source with \
+                --from-url and --from-token-file";
+    }
+    "check --from-url, and repeat the command when all nodes respond. If a node that is up holds writes, \
+     run `ringwood cluster repair` first. If the source is lost, --force promotes the standby without the \
+     writes within its lag"
 }
 
 fn report_primary(name: &str, format: Format) -> Result<()> {
@@ -303,6 +343,10 @@ fn refusal(name: &str, why: Refusal) -> anyhow::Error {
             "is the copy of another namespace than the one that has its source's name now",
             "check --from-url; if the source was dropped, restored or given another mode, let the mirror \
              copy it again, or pass --force",
+        ),
+        Refusal::OwnSource => (
+            "has a source whose address leads to the standby's own cluster from this machine",
+            "pass the addresses of the source with --from-url",
         ),
         Refusal::SourceIsStandby => (
             "follows a namespace that is itself a standby",

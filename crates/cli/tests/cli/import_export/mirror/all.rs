@@ -40,11 +40,12 @@ fn standby_cluster_gets_every_namespace_and_survives_trouble_in_one() {
         assert_eq!(contents(&standby, name), contents(&source, name));
     }
 
+    // The listing that finds the new namespace also shows the drop.
     for words in [
+        "namespace drop sets --yes",
         "namespace create later --conflicts siblings",
         "-n later put b 2",
         "namespace set orders --default-ttl none --bytes-max 1GiB",
-        "namespace drop sets --yes",
     ] {
         must(&source, words);
     }
@@ -95,6 +96,28 @@ fn standby_cluster_has_the_redis_databases_the_functions_and_the_mode_of_default
     );
     assert_eq!(ask(&standby, "default")["policy"]["mode"], "strong");
     assert_eq!(keys(&standby, "default"), "a\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn mirror_6_replace_spares_a_promoted_standby_whose_source_is_created_again() {
+    let ((directory, source), (_other, standby)) = (Server::temporary(), Server::temporary());
+    let words = format!("--all --replace --to-url {}", standby.url);
+    let create = |name: &str| {
+        must(&source, &format!("namespace create {name} --mode strong"));
+        wait_for_keys(&standby, name, "");
+    };
+    let running = Running::start(&source, directory.path(), &words);
+    create("orders");
+    must(&source, "namespace drop orders --yes");
+    // The listing that finds this namespace also shows the drop.
+    create("first");
+    promote(&standby, "orders");
+    must(&standby, "-n orders put own x");
+    must(&source, "namespace create orders --mode strong");
+    create("second");
+    running.finish().assert_exit(6, "orders has been promoted");
+    assert_eq!(keys(&standby, "orders"), "own\n");
 }
 
 #[test]

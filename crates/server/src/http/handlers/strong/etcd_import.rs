@@ -27,7 +27,7 @@ async fn begin(call: &mut Call<'_>) -> Result<FullResponse> {
     let revision = revision_field("revision", &body.revision)?;
     let service = &call.app.service;
     let namespace = service
-        .begin_etcd_import(&call.context, &name, revision)
+        .begin_etcd_import(&call.context, &name, revision, &body.role)
         .await?;
     let namespaces = service.namespaces();
     Ok(json::ok(
