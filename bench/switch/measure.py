@@ -63,7 +63,7 @@ def start(options: argparse.Namespace) -> Iterator[Node]:
 
 
 def ringwood(server: Node, *words: str, stdin: str = "") -> str:
-    command = [server.binary, "--url", server.url, "--quiet", *words]
+    command = [str(server.binary), "--url", server.url, "--quiet", *words]
     return subprocess.check_output(command, input=stdin, text=True, env=environment())
 
 

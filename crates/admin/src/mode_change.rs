@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ringwood_api::json::{ModeBody, ModeReply, NamespaceReply, SwapBody};
 use ringwood_node::Policy;
-use ringwood_service::admin::{ClusterSnapshot, ModePlan, Namespaces};
+use ringwood_service::ModePlan;
+use ringwood_service::admin::{ClusterSnapshot, Namespaces};
 use ringwood_service::internals::Backend;
 use ringwood_service::{RequestContext, Result};
 

@@ -25,11 +25,10 @@ use crate::error::NodeError;
 pub use etcd_revisions::{EtcdRevisions, RevisionMap};
 pub use policy::{
     ConflictPolicy, Creator, DefaultLevel, FieldAccess, FieldChange, FieldKind, FieldScope, Mode,
-    Partitioning, Policy, PolicyChange, PolicyField, TTL_SECONDS_MAX, Weakening,
+    Partitioning, Policy, PolicyChange, PolicyField, StoredRole, TTL_SECONDS_MAX, Weakening,
 };
 pub(crate) use quota::LiveData;
 use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
-pub use role::StoredRole;
 use role::Writer;
 
 /// The bit that is set in the id of a chunk namespace.

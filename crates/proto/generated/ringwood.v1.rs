@@ -2814,7 +2814,7 @@ pub struct Namespace {
 /// The policy of a namespace. In a request, every field is optional.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NamespacePolicy {
-    /// The consistency mode. Fixed at creation.
+    /// The consistency mode. Only `ringwood namespace set --mode` changes it.
     #[prost(enumeration = "NamespaceMode", tag = "1")]
     pub mode: i32,
     /// The initial shards of a strong namespace: a power of two, up to the number of partitions.
@@ -4545,8 +4545,7 @@ pub mod watch_service_client {
                 .insert(GrpcMethod::new("ringwood.v1.WatchService", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Like `Watch`, with further options. It is a separate method because a server before 0.18.0 would
-        /// ignore unknown fields.
+        /// Like `Watch`, with further options.
         pub async fn watch_with_options(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchWithOptionsRequest>,

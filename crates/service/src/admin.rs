@@ -17,8 +17,8 @@ mod splits;
 
 pub use commit::{Committed, change_metadata, commit, wait_for_peers};
 pub use etcd_revisions::RevisionRegister;
-pub(crate) use namespaces::DataType;
-pub use namespaces::{ETCD_NAMESPACE, ModePlan, Namespaces, SCRIPTS_NAMESPACE};
+pub(crate) use namespaces::{DataType, describe_role};
+pub use namespaces::{ETCD_NAMESPACE, Namespaces, SCRIPTS_NAMESPACE};
 pub use positions::Positions;
 pub use shards::ShardReports;
 pub use snapshot::{ClusterSnapshot, is_departing};

@@ -42,6 +42,7 @@ mod gate;
 mod guard;
 mod housekeeping;
 pub mod internals;
+mod mode_change;
 pub mod network;
 pub mod operations;
 pub mod peer;
@@ -60,6 +61,7 @@ pub use admission::Stage;
 pub use context::{Caller, Protocol, RequestContext};
 pub use error::{Result, ServiceError};
 pub use gate::Guarded;
+pub use mode_change::ModePlan;
 pub use service::Service;
 
 // The crates below the API have their own definitions of these values, which clients rely on.

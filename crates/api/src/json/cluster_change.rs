@@ -13,7 +13,7 @@ pub struct UpgradeReply {
     pub held: bool,
     /// The recorded version of the peer protocol.
     pub peer_protocol: u16,
-    /// The release that introduced this version, such as `0.16.0`.
+    /// The release that introduced this version, such as `0.20.0`.
     pub release: String,
 }
 

@@ -21,7 +21,7 @@ use fields::{HISTORY_SECONDS_DEFAULT, SHARDS_MAX_DEFAULT, SPLIT_BYTES_DEFAULT};
 pub use fields::{Policy, PolicyChange, TTL_SECONDS_MAX};
 pub use protection::Weakening;
 pub use row::{FieldAccess, FieldChange, FieldKind, FieldScope, PolicyField};
-pub use values::{ConflictPolicy, Creator, DefaultLevel, Mode, Partitioning};
+pub use values::{ConflictPolicy, Creator, DefaultLevel, Mode, Partitioning, StoredRole};
 
 /// The least number of bytes by which a cache may exceed its quota while eviction catches up.
 const CACHE_SLACK_MIN: u64 = 64 << 20;

@@ -12,31 +12,9 @@
 use std::sync::atomic::Ordering;
 
 use ringwood_types::NamespaceId;
-use serde::{Deserialize, Serialize};
 
-use super::{Namespace, Policy};
+use super::{Namespace, Policy, StoredRole};
 use crate::error::{NodeError, RoleRefusal};
-
-/// Decides who may write a namespace. It is stored in the [`Policy`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum StoredRole {
-    /// Every client writes.
-    #[default]
-    Primary,
-    /// Only the feeder writes.
-    Standby {
-        /// A description of the source, which the node does not interpret.
-        source: String,
-        /// Whether the first copy is incomplete. Only the feeder reads then.
-        is_loading: bool,
-    },
-    /// No client writes, until the switch finishes or is abandoned.
-    Stopped {
-        /// The term of the namespace that is about to take over. The node does not interpret it.
-        successor: String,
-    },
-}
 
 /// The party that writes through a handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

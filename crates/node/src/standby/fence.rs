@@ -8,7 +8,8 @@
 //! 3. The rounds continue until a majority of the readable replicas in each region has seen those dots.
 //!
 //! All namespaces share the dots of a partition. A write of another namespace that has not reached a quorum can
-//! therefore delay the fence, but only if it precedes stage 2.
+//! therefore delay the fence, but only if it precedes stage 2. Some dots have neither a copy on its way nor a hint,
+//! such as that of a write whose coordinator gave up. The caller therefore requests [repairs](ReplicaFence::repairs).
 //!
 //! # Invariants
 //! - `fence-1`: a node that has confirmed a term neither mints a write of an earlier term, nor accepts one as an
@@ -26,11 +27,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_control::topology::NodeRole;
 use ringwood_protocol::view::View;
-use ringwood_types::{DotSet, NamespaceId, NodeId, PartitionId};
+use ringwood_types::{DotSet, Epoch, NamespaceId, NodeId, PartitionId};
 use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 
 use crate::anti_entropy::StatusRequest;
 use crate::error::NodeError;
+use crate::eventual::handoff::HintDelivery;
 use crate::namespace::Namespace;
 use crate::node::Node;
 
@@ -149,6 +151,8 @@ pub struct ReplicaFence {
     awaited: BTreeMap<NodeId, TermReport>,
     /// The nodes whose awaited dots have reached the quorums.
     confirmed: BTreeSet<NodeId>,
+    /// The partitions whose quorums lacked awaited dots in the latest round.
+    lagging: BTreeSet<PartitionId>,
 }
 
 impl ReplicaFence {
@@ -170,6 +174,7 @@ impl ReplicaFence {
             self.confirmed.clear();
             return;
         }
+        self.lagging.clear();
         let mut skipped = BTreeMap::<PartitionId, DotSet>::new();
         for (partition, dots) in reports.values().flat_map(|report| &report.skipped) {
             skipped.entry(*partition).or_default().merge(dots);
@@ -180,19 +185,42 @@ impl ReplicaFence {
                 continue;
             }
             let awaited = self.awaited.entry(node).or_insert_with(|| report.clone());
-            let has_spread = awaited.clocks.iter().all(|(partition, dots)| {
+            let mut has_spread = true;
+            for (partition, dots) in &awaited.clocks {
                 // The clocks forget an incarnation once all replicas have its versions.
                 let seen = report.clock(*partition).unwrap_or(dots);
                 let mut remaining = seen.intersection(dots);
                 if let Some(skipped) = skipped.get(partition) {
                     remaining = remaining.difference(skipped);
                 }
-                is_in_quorums(view, reports, *partition, &remaining)
-            });
+                if !is_in_quorums(view, reports, *partition, &remaining) {
+                    has_spread = false;
+                    self.lagging.insert(*partition);
+                }
+            }
             if has_spread {
                 self.confirmed.insert(node);
             }
         }
+    }
+
+    /// Returns the messages that make the replicas repair the partitions for which the fence is waiting. Such a
+    /// repair reads only the missing versions.
+    #[must_use]
+    pub fn repairs(&self, view: &View) -> Vec<(NodeId, HintDelivery)> {
+        let mut repairs = Vec::new();
+        for &partition in &self.lagging {
+            for &node in view.replicas(partition).readers().as_slice() {
+                // Without hints and without an epoch, a delivery reports a gap and asks for no scrub.
+                let gap = HintDelivery {
+                    epoch: Epoch::default(),
+                    partition,
+                    hints: Vec::new(),
+                };
+                repairs.push((node, gap));
+            }
+        }
+        repairs
     }
 
     /// Returns whether the fence is complete.

@@ -10,7 +10,6 @@
 //! outlive a drop. [`Policy::tenant`] keeps them from the next namespace with that name (decision 145).
 
 mod etcd;
-mod mode_change;
 mod roles;
 
 use std::sync::Arc;
@@ -39,7 +38,7 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::guard::{Guard, Risk};
 
-pub use mode_change::ModePlan;
+pub(crate) use roles::describe_role;
 pub use ringwood_api::well_known::{ETCD_NAMESPACE, SCRIPTS_NAMESPACE};
 
 /// How often to check whether a committed change has reached the local catalog or the shards.
@@ -50,7 +49,7 @@ const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The operations on namespaces.
 #[derive(Clone, Copy)]
 pub struct Namespaces<'a> {
-    pub(super) backend: &'a Backend,
+    pub(crate) backend: &'a Backend,
 }
 
 /// A data type that needs a namespace with a matching conflict policy.
@@ -512,12 +511,12 @@ impl<'a> Namespaces<'a> {
             shards: (namespace.policy().auto_split)
                 .then(|| self.backend.node.strong_layout(namespace).sharding.count()),
             term: namespace.policy().term,
-            role: roles::describe_role(&namespace.policy().role),
+            role: describe_role(&namespace.policy().role),
             progress: None,
         }
     }
 
-    fn uid(self, namespace: &Namespace) -> String {
+    pub(crate) fn uid(self, namespace: &Namespace) -> String {
         format!("{:016x}", self.backend.node.namespace_uid(namespace.id()))
     }
 }

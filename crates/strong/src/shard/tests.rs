@@ -39,6 +39,13 @@ type Response = Result<ShardResponse, Error>;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The replica that gets a request.
+#[derive(Clone, Copy)]
+enum On {
+    Leader,
+    Follower,
+}
+
 /// A leader and a follower of one shard. Entries commit when the test says so.
 struct Replicas {
     store: StateStore,
@@ -108,11 +115,11 @@ impl Replicas {
     }
 
     /// Calls the leader or the follower, and performs the outputs.
-    fn call(&mut self, on_leader: bool, call: impl FnOnce(&mut Shard, Context, &mut Vec<Output>)) {
+    fn call(&mut self, on: On, call: impl FnOnce(&mut Shard, Context, &mut Vec<Output>)) {
         self.context.last_index = self.last();
-        let shard = match on_leader {
-            true => &mut self.leader,
-            false => &mut self.follower,
+        let shard = match on {
+            On::Leader => &mut self.leader,
+            On::Follower => &mut self.follower,
         };
         let (mut out, mut jobs) = (Vec::new(), Vec::new());
         call(shard, self.context, &mut out);
@@ -135,20 +142,20 @@ impl Replicas {
         }
         for job in jobs {
             self.jobs_run += 1;
-            self.finish(on_leader, job.run());
+            self.finish(on, job.run());
         }
     }
 
-    fn finish(&mut self, on_leader: bool, result: JobResult) {
-        self.call(on_leader, |shard, context, out| {
+    fn finish(&mut self, on: On, result: JobResult) {
+        self.call(on, |shard, context, out| {
             shard.job_done(context, result, out)
         });
     }
 
-    fn submit(&mut self, on_leader: bool, request: ShardRequest) -> RequestId {
+    fn submit(&mut self, on: On, request: ShardRequest) -> RequestId {
         self.next_id += 1;
         let (id, deadline) = (self.next_id, self.context.now.monotonic.after(TIMEOUT));
-        self.call(on_leader, |shard, context, out| {
+        self.call(on, |shard, context, out| {
             shard.request(context, id, request.into(), deadline, out)
         });
         id
@@ -163,14 +170,14 @@ impl Replicas {
         Some((result, barrier))
     }
 
-    fn ask(&mut self, on_leader: bool, request: ShardRequest) -> (Response, Barrier) {
-        let id = self.submit(on_leader, request);
+    fn ask(&mut self, on: On, request: ShardRequest) -> (Response, Barrier) {
+        let id = self.submit(on, request);
         self.response(id).expect("the request does not wait")
     }
 
     /// Evaluates a transaction, and leaves its entry uncommitted.
     fn transact(&mut self, transaction: Transaction) -> Result<Verdict, Error> {
-        verdict(self.ask(true, ShardRequest::Transact { transaction }).0)
+        verdict(self.ask(On::Leader, ShardRequest::Transact { transaction }).0)
     }
 
     fn run(&mut self, operation: Operation) -> Result<OpResult, Error> {
@@ -178,12 +185,12 @@ impl Replicas {
     }
 
     fn get(&mut self, key: &str) -> Option<Record> {
-        record(self.ask(true, get(key, ReadMode::Leader)).0).unwrap()
+        record(self.ask(On::Leader, get(key, ReadMode::Leader)).0).unwrap()
     }
 
-    fn scan(&mut self, on_leader: bool, scan: Scan) -> Result<Page, Error> {
+    fn scan(&mut self, on: On, scan: Scan) -> Result<Page, Error> {
         let mode = ReadMode::Follower;
-        page(self.ask(on_leader, ShardRequest::Scan { scan, mode }).0)
+        page(self.ask(on, ShardRequest::Scan { scan, mode }).0)
     }
 
     fn grant(&mut self, ttl_seconds: u32) -> LeaseId {
@@ -212,7 +219,7 @@ impl Replicas {
         let mut effects = Effects::default();
         effects.put_row(Table::Leases, lease_key(lease), row.to_vec().into());
         self.commit();
-        self.call(true, |shard, _, out| shard.step_down(out));
+        self.call(On::Leader, |shard, _, out| shard.step_down(out));
         let mut buffer = ringwood_wire::Writer::new();
         self.log
             .push(Some(Command::encode_effects(&effects, false, &mut buffer)));
@@ -243,13 +250,13 @@ impl Replicas {
 
     /// Deposes the leader, drops the uncommitted entries, and lets the follower lead.
     fn elect(&mut self) {
-        self.call(true, |shard, _, out| shard.step_down(out));
+        self.call(On::Leader, |shard, _, out| shard.step_down(out));
         self.log
             .truncate(self.leader.applied().get().try_into().unwrap());
         self.log.push(None);
         self.commit();
         std::mem::swap(&mut self.leader, &mut self.follower);
-        self.call(true, |shard, context, out| {
+        self.call(On::Leader, |shard, context, out| {
             shard.lead(context, out).unwrap()
         });
     }
@@ -285,7 +292,7 @@ impl Replicas {
                     .try_into()
                     .unwrap(),
             );
-            self.call(true, |shard, context, out| shard.wake(context, out));
+            self.call(On::Leader, |shard, context, out| shard.wake(context, out));
         }
         self.pass(
             end.since(self.context.now.monotonic)

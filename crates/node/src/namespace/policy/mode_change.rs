@@ -7,9 +7,8 @@ use serde_json::{Map, Value};
 
 use super::fields::Policy;
 use super::row::{FieldAccess, FieldScope, PolicyField};
-use super::values::Mode;
+use super::values::{Mode, StoredRole};
 use crate::error::NodeError;
-use crate::namespace::StoredRole;
 
 impl Policy {
     /// The `keep_changes_seconds` that a source without this setting gets until the swap: six hours. A change

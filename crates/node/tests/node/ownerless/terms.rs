@@ -14,8 +14,8 @@ fn next_term(node: &Node) {
     admin.change_role(&namespace, StoredRole::Primary).unwrap();
 }
 
-/// Runs two rounds of a new fence of term 1, and returns the unconfirmed nodes.
-fn unconfirmed(outage: &Outage) -> Vec<usize> {
+/// Runs two rounds of a new fence of term 1.
+fn fence(outage: &Outage) -> ReplicaFence {
     let view = outage.node(0).view().unwrap();
     let namespace = outage.node(0).namespace(DEFAULT_NAMESPACE).unwrap().id();
     let request = TermRequest { namespace, term: 1 };
@@ -28,6 +28,13 @@ fn unconfirmed(outage: &Outage) -> Vec<usize> {
         }
         fence.on_round(&view, &reports);
     }
+    fence
+}
+
+/// Returns the nodes that a new fence leaves unconfirmed.
+fn unconfirmed(outage: &Outage) -> Vec<usize> {
+    let view = outage.node(0).view().unwrap();
+    let fence = fence(outage);
     let nodes = fence.unconfirmed(&view).into_iter();
     let mut nodes = Vec::from_iter(nodes.map(|id| outage.cluster.at(id)));
     assert_eq!(nodes.is_empty(), fence.is_complete(&view));
@@ -54,9 +61,12 @@ fn fence_2_names_each_node_that_may_hold_a_write_which_quorums_lack() {
     outage.settle();
     assert_eq!(outage.get("intent").as_deref(), Some("held"));
     assert_eq!(unconfirmed(&outage), [1], "the only replica with a write");
-    outage
-        .cluster
-        .repair(2, outage.cluster.partition_of(b"one"));
+    let repairs = fence(&outage).repairs(&outage.node(0).view().unwrap());
+    assert_eq!(repairs.len(), REPLICAS.len());
+    for (node, gap) in repairs {
+        let replica = outage.cluster.at(node);
+        outage.cluster.repair(replica, gap.partition);
+    }
     assert_eq!(unconfirmed(&outage), [0; 0]);
     outage.cluster.crash(1, CrashMode::LoseAll);
     assert_eq!(unconfirmed(&outage), [0; 0], "the dots that a start skips");

@@ -73,7 +73,10 @@ export type CanStopReply = { can_stop: boolean; nodes: string[]; risks: QuorumRi
 export type ChangeEvent = EntryReply & {
   counter?: string | null;
   element?: string | null;
+  moved?: boolean;
   op: EventOp;
+  patch?: Patch | null;
+  patch_since?: string | null;
 };
 export type ChangeReply = { epoch: number; moves: number; status: string };
 export type ChangesReply = {
@@ -247,6 +250,8 @@ export type FaultRow = {
   node: string;
   peer?: string | null;
 };
+export type Feeder = "mirror" | "mode_change" | "redis_import" | "etcd_import";
+export type FenceReply = { unconfirmed: string[] };
 export type Finding = {
   action: string;
   kind: string;
@@ -255,6 +260,13 @@ export type Finding = {
   severe: boolean;
 };
 export type FindingsReply = { cluster: ClusterReply; findings: Finding[]; nodes: NodeRow[] };
+export type Following = {
+  feeder: Feeder;
+  is_loading: boolean;
+  namespace?: string | null;
+  uid?: string | null;
+  urls: string[];
+};
 export type FoundItem = {
   content_type?: string | null;
   context?: string | null;
@@ -375,7 +387,7 @@ export type LeaseReply = { keys: number; lease: string; remaining_ms: number; tt
 export type LimitsReply = {
   batch_items: number;
   batch_len: number;
-  object_len?: number | null;
+  object_len: number;
   page_items: number;
   value_len: number;
 };
@@ -391,6 +403,12 @@ export type LostHistory = { at: number; backup: string; url: string };
 export type MaintenanceReply = { node: string; until?: number | null };
 export type MissedChanges = { at: number; keys: number };
 export type MissingItem = { key?: string | null; key64?: string | null; status: "missing" };
+export type ModeReply = {
+  copy: string;
+  dropped: string[];
+  has_trash: boolean;
+  is_blocked: boolean;
+};
 export type MoveRow = {
   from?: string | null;
   partition: number;
@@ -412,9 +430,16 @@ export type NamespaceReply = {
   home?: string | null;
   name: string;
   policy: Policy;
+  progress?: PositionReply | null;
+  role?: NamespaceRole;
   shards?: number | null;
+  term?: number;
   uid?: string | null;
 };
+export type NamespaceRole =
+  | { state: "primary" }
+  | (Following & { state: "standby" })
+  | { state: "stopped"; successor: TermId };
 export type NewTokenReply = TokenRow & {
   enforced: boolean;
   token: string;
@@ -482,6 +507,18 @@ export type PartitionRow = {
   under_replicated: boolean;
 };
 export type PartitionsReply = { partitions: PartitionRow[] };
+export type Patch = {
+  checksum: string;
+  expires_at?: number | null;
+  header: string;
+  rows: PatchRow[];
+  rows_len: number;
+  type: CollectionType;
+  whole: boolean;
+};
+export type PatchPosition = { after?: number | null; since?: string | null };
+export type PatchReply = { next?: PatchPosition | null; patch: Patch; revision: string };
+export type PatchRow = { number: number; value?: string | null };
 export type PeerLoad = {
   latency_p99_seconds?: number | null;
   name: string;
@@ -539,6 +576,12 @@ export type Policy = {
   split_bytes?: number | null;
   value_len_max?: number | null;
   write_consistency?: string | null;
+};
+export type PositionReply = {
+  age_ms?: number | null;
+  lag_ms?: number | null;
+  serial: number;
+  state?: string | null;
 };
 export type Progress = {
   bytes_copied: number;
@@ -637,6 +680,7 @@ export type RingReply = {
   seed: string;
 };
 export type Role = "reader" | "writer" | "admin" | "monitor";
+export type RoleReply = { current: TermId; role: NamespaceRole };
 export type ScheduleReply = {
   allow_plain?: boolean;
   every: number;
@@ -731,6 +775,7 @@ export type StreamRecord = {
   seen_at?: number | null;
 };
 export type StreamRecordType = "state" | "entry" | "group" | "consumer" | "pending";
+export type TermId = { term: number; uid: string };
 export type TokenList = { enforced: boolean; tokens: TokenRow[] };
 export type TokenRow = {
   certificate?: string | null;

@@ -35,6 +35,8 @@ const FENCE_WAIT_MAX: Duration = Duration::from_secs(3);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a round that shows a write still on its way.
 const ROUND_INTERVAL: Duration = Duration::from_millis(20);
+/// After this time, a write that quorums still lack is not on its way, so the fence requests repairs.
+const REPAIR_DELAY: Duration = Duration::from_millis(200);
 /// The shards that a fence addresses at once.
 const CONCURRENT_SHARDS: usize = 256;
 
@@ -157,10 +159,12 @@ impl Namespaces<'_> {
     ) -> Result<FenceReply> {
         let namespace = self.await_term(context, name, &body.expected).await?;
         let mut unconfirmed = Vec::new();
-        match namespace.policy() {
-            policy if policy.term == 0 => {}
-            policy if policy.is_strong() => self.fence_shards(context, &namespace).await?,
-            _ => unconfirmed = self.fence_replicas(context, &namespace).await?,
+        // The first term has no earlier one. Its eventual fence still runs, because a switch uses it to find the
+        // nodes that would not confirm, before it stops any writer.
+        if !namespace.policy().is_strong() {
+            unconfirmed = self.fence_replicas(context, &namespace).await?;
+        } else if namespace.policy().term > 0 {
+            self.fence_shards(context, &namespace).await?;
         }
         // A stopped namespace may have resumed meanwhile.
         self.await_term(context, name, &body.expected).await?;
@@ -168,7 +172,7 @@ impl Namespaces<'_> {
     }
 
     /// Returns the namespace `name` in the term `expected`. Another node may have started that term a moment ago.
-    pub(super) async fn await_term(
+    pub(crate) async fn await_term(
         self,
         context: &RequestContext<'_>,
         name: &str,
@@ -221,7 +225,7 @@ impl Namespaces<'_> {
         namespace: &Namespace,
     ) -> Result<Vec<String>> {
         let (node, request) = (&self.backend.node, TermRequest::new(namespace));
-        if self.backend.member().is_none() {
+        let Some(member) = self.backend.member() else {
             let node = node.clone();
             let confirm = move || node.confirm_term(&request);
             let deadline = context.deadline.restarted();
@@ -230,10 +234,11 @@ impl Namespaces<'_> {
                 true => Ok(Vec::new()),
                 false => Err(NodeError::NoView.into()),
             };
-        }
+        };
         let remaining = (context.deadline.expires_at()).saturating_duration_since(Instant::now());
         let until = Instant::now() + FENCE_WAIT_MAX.min(remaining / 2);
         let (mut fence, mut rounds) = (ReplicaFence::default(), 0);
+        let mut repair_at = Instant::now() + REPAIR_DELAY;
         loop {
             let view = node.view().ok_or(NodeError::NoView)?;
             let asked = Vec::from_iter(ReplicaFence::nodes(&view));
@@ -250,6 +255,12 @@ impl Namespaces<'_> {
                 let nodes = fence.unconfirmed(&view).into_iter();
                 let nodes = nodes.filter_map(|id| view.node(id));
                 return Ok(nodes.map(|node| node.name.clone()).collect());
+            }
+            if Instant::now() >= repair_at {
+                repair_at = Instant::now() + REPORT_TIMEOUT;
+                let repairs = fence.repairs(&view).into_iter();
+                // A request that fails is repeated a second later.
+                join_all(repairs.map(|(to, gap)| member.deliver_hints(to, gap, repair_at))).await;
             }
             sleep(ROUND_INTERVAL).await;
         }
@@ -269,7 +280,7 @@ impl Namespaces<'_> {
 }
 
 /// Converts a stored role for a client.
-pub(super) fn describe_role(role: &StoredRole) -> NamespaceRole {
+pub(crate) fn describe_role(role: &StoredRole) -> NamespaceRole {
     match role {
         StoredRole::Primary => NamespaceRole::Primary,
         StoredRole::Standby { source, is_loading } => {

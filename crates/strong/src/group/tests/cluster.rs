@@ -59,7 +59,6 @@ pub(super) struct Node {
 pub(super) struct Process {
     pub(super) group: Group,
     pub(super) store: Store,
-    pub(super) host: Arc<Host>,
     pub(super) direct_reads: DirectReads,
     pub(super) batches: usize,
     in_flight: Option<(Batch, Durability)>,
@@ -247,7 +246,6 @@ impl Cluster {
         self.nodes[node].process = Some(Process {
             group: stored.unwrap_or_else(|| Group::new(&host, self.metadata.id(), seed)),
             store,
-            host,
             direct_reads,
             batches: 0,
             in_flight: None,

@@ -34,7 +34,7 @@ impl Pair {
 
     /// Starts the transfer, and lets the other shard prepare it.
     pub(super) fn prepare(&mut self) -> RequestId {
-        let id = self.home.submit(true, self.transfer());
+        let id = self.home.submit(On::Leader, self.transfer());
         deliver(&mut self.home, &mut self.other);
         self.other.commit();
         assert_eq!(self.other.follower.prepared(), 1);
@@ -53,7 +53,7 @@ fn deliver(from: &mut Replicas, to: &mut Replicas) {
     from.commit();
     for packet in from.network.arrivals(from.context.now.monotonic) {
         assert_eq!(packet.to, to.id);
-        to.call(true, |shard, context, out| {
+        to.call(On::Leader, |shard, context, out| {
             shard.deliver(context, packet.message, out)
         });
     }
@@ -65,15 +65,15 @@ fn shard_3_requests_wait_for_a_prepared_transaction() {
     let transfer = pair.prepare();
     let (other, key) = (&mut pair.other, &pair.other_key);
     assert_eq!(
-        other.ask(false, get(key, ReadMode::Follower)).0,
+        other.ask(On::Follower, get(key, ReadMode::Follower)).0,
         Err(Error::NotLeader)
     );
-    assert_eq!(other.scan(false, first(5)), Err(Error::NotLeader));
-    assert_eq!(record(other.ask(false, get(key, ANY_AGE)).0), Ok(None));
+    assert_eq!(other.scan(On::Follower, first(5)), Err(Error::NotLeader));
+    assert_eq!(record(other.ask(On::Follower, get(key, ANY_AGE)).0), Ok(None));
     let transaction = Transaction::of(increment(key, 1));
-    let write = other.submit(true, ShardRequest::Transact { transaction });
-    let read = other.submit(true, get(key, ReadMode::Leader));
-    let cancelled = other.submit(true, get(key, ReadMode::Leader));
+    let write = other.submit(On::Leader, ShardRequest::Transact { transaction });
+    let read = other.submit(On::Leader, get(key, ReadMode::Leader));
+    let cancelled = other.submit(On::Leader, get(key, ReadMode::Leader));
     other.leader.cancel(cancelled);
     assert!(other.responses.is_empty());
 
@@ -88,7 +88,7 @@ fn shard_3_requests_wait_for_a_prepared_transaction() {
     assert_eq!(read.unwrap().unwrap().value, "6");
     assert!(pair.other.responses.is_empty());
     let retry = pair.transfer();
-    assert!(verdict(pair.home.ask(true, retry).0).unwrap().replayed);
+    assert!(verdict(pair.home.ask(On::Leader, retry).0).unwrap().replayed);
 }
 
 #[test]
@@ -96,10 +96,10 @@ fn waiting_request_ends_with_its_deadline_or_with_the_leader() {
     let mut pair = Pair::new();
     pair.prepare();
     let (other, key) = (&mut pair.other, &pair.other_key);
-    let late = other.submit(true, get(key, ReadMode::Leader));
+    let late = other.submit(On::Leader, get(key, ReadMode::Leader));
     other.wait(5000);
     assert_eq!(other.response(late).unwrap().0, Err(Error::Contended));
-    let deposed = other.submit(true, get(key, ReadMode::Leader));
+    let deposed = other.submit(On::Leader, get(key, ReadMode::Leader));
     other.elect();
     assert_eq!(other.response(deposed).unwrap().0, Err(Error::NotLeader));
 }
@@ -167,11 +167,11 @@ fn programs_on_two_shards_commit_together_and_survive_a_new_leader() {
     let transaction = all(runs);
     let id = pair
         .home
-        .submit(true, ShardRequest::Transact { transaction });
+        .submit(On::Leader, ShardRequest::Transact { transaction });
     deliver(&mut pair.home, &mut pair.other);
     pair.other.restart();
     // The prepared clear locks the whole shard, even keys that it has not seen.
-    let unrelated = pair.other.submit(true, get("unrelated", ReadMode::Leader));
+    let unrelated = pair.other.submit(On::Leader, get("unrelated", ReadMode::Leader));
     assert!(pair.other.response(unrelated).is_none());
     pair.exchange();
     assert_eq!(
@@ -207,7 +207,7 @@ fn shard_3_clear_waits_for_a_prepared_transaction() {
     let transaction = all([Operation::Run { program }]);
     let clear = pair
         .other
-        .submit(true, ShardRequest::Transact { transaction });
+        .submit(On::Leader, ShardRequest::Transact { transaction });
     assert!(pair.other.response(clear).is_none());
     pair.exchange();
     assert!(pair.other.response(clear).is_some());
@@ -233,7 +233,7 @@ fn transaction_yields_to_a_claim_in_either_shard_but_does_not_starve() {
             false => (&mut pair.other, &pair.other_key),
         };
         shard.queue(WaiterId::Random { number: 1 }, Want::Claim, &[key.as_str()]);
-        let transfer = pair.home.submit(true, pair.transfer());
+        let transfer = pair.home.submit(On::Leader, pair.transfer());
         let millis = (1..1000).find(|_| {
             pair.home.pass(1);
             pair.home.wait(0);
@@ -251,7 +251,7 @@ fn shard_3_plain_put_waits_for_a_prepared_transaction() {
     pair.prepare();
     let transaction = Transaction::of(put(&pair.other_key, "later"));
     pair.other
-        .submit(true, ShardRequest::Transact { transaction });
+        .submit(On::Leader, ShardRequest::Transact { transaction });
     pair.exchange();
     let value = pair.other.get(&pair.other_key).unwrap().value;
     assert_eq!(value, "later", "the put is lost");

@@ -3,15 +3,20 @@
 use super::*;
 use crate::format::{LAST_CHANGE, Window};
 
-const KEYS: usize = 24;
+/// The size limit of a log entry, in bytes.
 const ENTRY_LEN: usize = 4000;
+/// The deletes of this many keys, with their past values of 200 bytes, need several entries.
+const KEYS: usize = 24;
+/// How long the shard keeps past versions. A test that waits longer sees them pruned.
+const VERSIONS_MS: u64 = 4000;
 
 impl Replicas {
+    /// Returns an empty shard that keeps versions and has served one etcd transaction.
     fn for_etcd() -> Self {
         let mut shard = Self::new();
         shard.context.entry_len_max = ENTRY_LEN;
         shard.pass(1000);
-        shard.keep(Some(4000));
+        shard.keep_versions_for(Some(VERSIONS_MS));
         shard.header();
         shard.commit();
         shard
@@ -29,13 +34,14 @@ impl Replicas {
         (shard, lease)
     }
 
+    /// Returns the revision that the header of an etcd response would have.
     fn header(&mut self) -> Revision {
         self.commit();
         self.transact(steps([])).unwrap().revision
     }
 
     fn submit_write(&mut self, transaction: Transaction) -> RequestId {
-        self.submit(true, ShardRequest::Transact { transaction })
+        self.submit(On::Leader, ShardRequest::Transact { transaction })
     }
 
     /// Runs the leader's timers, and commits one entry. Returns `false` if there is none.
@@ -105,7 +111,7 @@ fn last_change_1_revision_stays_readable_through_grants_elections_and_pruning() 
         written
     );
     shard.restart();
-    shard.keep(Some(4000));
+    shard.keep_versions_for(Some(VERSIONS_MS));
     shard.wait(10_000);
     assert_eq!(shard.header(), written);
     let idle = shard.last();
@@ -122,7 +128,7 @@ fn last_change_1_revision_stays_readable_through_grants_elections_and_pruning() 
 #[test]
 fn last_change_1_tracking_starts_at_the_end_of_the_log() {
     let mut shard = Replicas::new();
-    shard.keep(Some(4000));
+    shard.keep_versions_for(Some(VERSIONS_MS));
     shard.grant(10);
     let reported = shard.last();
     let first = shard.header();
@@ -158,7 +164,7 @@ fn staged_write_3_put_beside_a_large_delete_has_the_revision_of_the_response() {
     let start = shard.last();
     let id = shard.submit_write(steps([write("a", None), read("a"), delete_all()]));
     let (scan, mode) = (first(100), ReadMode::Leader);
-    let scan = shard.submit(true, ShardRequest::Scan { scan, mode });
+    let scan = shard.submit(On::Leader, ShardRequest::Scan { scan, mode });
     while shard.advance() {}
     assert_eq!(keys(&page(shard.response(scan).unwrap().0).unwrap()), ["a"]);
     let verdict = verdict(shard.response(id).unwrap().0).unwrap();
@@ -206,7 +212,7 @@ fn expired_large_lease_refuses_keep_alives_from_its_first_entry() {
     shard.context.is_disk_full = true;
     shard.wait(2000);
     let keep_alive = true;
-    let renewed = shard.ask(true, ShardRequest::Lease { lease, keep_alive }).0;
+    let renewed = shard.ask(On::Leader, ShardRequest::Lease { lease, keep_alive }).0;
     assert_eq!(renewed, Err(Error::LeaseNotFound { lease }));
     while shard.advance() {}
     assert_eq!(shard.leader.usage(), Usage::default());
@@ -234,7 +240,7 @@ fn staged_write_1_failover_after_any_entry_of_a_deletion_deletes_all_or_nothing(
             shard.elect();
             shard.restart();
             while shard.advance() {}
-            let count = shard.scan(true, first(100)).unwrap().items.len();
+            let count = shard.scan(On::Leader, first(100)).unwrap().items.len();
             match shard.response(id).unwrap().0 {
                 Ok(_) => assert_eq!(count, 0),
                 Err(error) => assert_eq!(error, Error::OutcomeUnknown),

@@ -73,17 +73,17 @@ fn shard_4_only_an_entry_hides_an_overdue_key() {
     shard.commit();
     shard.pass(10);
     assert_eq!(
-        shard.ask(false, get("k", ReadMode::Follower)).0,
+        shard.ask(On::Follower, get("k", ReadMode::Follower)).0,
         Err(Error::NotLeader)
     );
-    assert_eq!(shard.scan(false, first(5)), Err(Error::NotLeader));
+    assert_eq!(shard.scan(On::Follower, first(5)), Err(Error::NotLeader));
     assert!(
-        record(shard.ask(false, get("k", ANY_AGE)).0)
+        record(shard.ask(On::Follower, get("k", ANY_AGE)).0)
             .unwrap()
             .is_some()
     );
 
-    let (response, barrier) = shard.ask(true, get("k", ReadMode::Leader));
+    let (response, barrier) = shard.ask(On::Leader, get("k", ReadMode::Leader));
     assert_eq!(
         (record(response), barrier),
         (Ok(None), Barrier::Confirmed(shard.last()))
@@ -106,7 +106,7 @@ fn scan_deletes_the_overdue_keys_of_its_page() {
         shard.pass(1);
         let page = shard
             .scan(
-                true,
+                On::Leader,
                 Scan {
                     reverse,
                     ..first(2)
@@ -152,7 +152,7 @@ fn lease_ends_with_the_keys_that_are_still_attached() {
         lease,
         keep_alive: true,
     };
-    let (response, barrier) = shard.ask(true, renew());
+    let (response, barrier) = shard.ask(On::Leader, renew());
     assert!(matches!(barrier, Barrier::Confirmed(_)));
     assert!(
         matches!(response, Ok(ShardResponse::Lease { lease, remaining_ms: 10_000 }) if lease.keys == 1)
@@ -166,7 +166,7 @@ fn lease_ends_with_the_keys_that_are_still_attached() {
     shard.wait(1);
     assert_eq!(deletes(&shard), [(bytes("a"), DeleteCause::LeaseEnded)]);
     assert_eq!(
-        shard.ask(true, renew()).0,
+        shard.ask(On::Leader, renew()).0,
         Err(Error::LeaseNotFound { lease })
     );
     assert_eq!(
@@ -190,11 +190,11 @@ fn renewed_lease_survives_its_first_leader() -> bool {
     shard.elect();
     shard.wait(9_000);
     let request = |keep_alive| ShardRequest::Lease { lease, keep_alive };
-    shard.ask(true, request(true)).0.unwrap();
+    shard.ask(On::Leader, request(true)).0.unwrap();
     shard.commit();
     shard.elect();
     shard.wait(9_000);
-    shard.ask(true, request(false)).0.is_ok()
+    shard.ask(On::Leader, request(false)).0.is_ok()
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn expiry_stays_within_the_size_of_an_entry() {
         shard.run(expiring(&key(n), 1)).unwrap();
     }
     shard.pass(1);
-    assert_eq!(shard.scan(true, first(13)).unwrap().items.len(), 3);
+    assert_eq!(shard.scan(On::Leader, first(13)).unwrap().items.len(), 3);
     shard.wait(10_000);
     assert_eq!(shard.stored_tables(), []);
     assert!(
@@ -304,7 +304,7 @@ fn restarted_a_year_ahead() -> Replicas {
 fn unconfirmed_time_hides_earlier_keys_until_the_clock_is_corrected() {
     let mut shard = restarted_a_year_ahead();
     assert_eq!(shard.get("a"), None);
-    assert_eq!(shard.scan(true, first(10)).unwrap().items.len(), 0);
+    assert_eq!(shard.scan(On::Leader, first(10)).unwrap().items.len(), 0);
     assert_eq!(deletes(&shard), []);
     // The reclaimer of large values must still find the key.
     let (key, time) = (bytes("a"), 0);

@@ -6,7 +6,7 @@ impl Replicas {
     pub(super) fn remaining_ms(&mut self, lease: LeaseId) -> Result<u64, Error> {
         let keep_alive = false;
         match self
-            .ask(true, ShardRequest::Lease { lease, keep_alive })
+            .ask(On::Leader, ShardRequest::Lease { lease, keep_alive })
             .0?
         {
             ShardResponse::Lease { remaining_ms, .. } => Ok(remaining_ms),
@@ -16,7 +16,7 @@ impl Replicas {
 
     fn keep_alive(&mut self, lease: LeaseId) -> Barrier {
         let keep_alive = true;
-        let (response, barrier) = self.ask(true, ShardRequest::Lease { lease, keep_alive });
+        let (response, barrier) = self.ask(On::Leader, ShardRequest::Lease { lease, keep_alive });
         response.map(|_| barrier).unwrap()
     }
 }
@@ -69,7 +69,7 @@ fn leases_2_checkpoint_from_before_a_loss_is_ignored() {
         let (mut shard, lease) = idle_lease();
         let revision = Revision::new(shard.last().get() + gap);
         shard.leader.apply(revision, None).unwrap();
-        shard.call(true, |one, context, out| one.lead(context, out).unwrap());
+        shard.call(On::Leader, |one, context, out| one.lead(context, out).unwrap());
         assert_eq!(shard.remaining_ms(lease), Ok(expected));
     }
 }

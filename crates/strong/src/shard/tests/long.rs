@@ -20,12 +20,12 @@ impl Replicas {
     fn release_job(&mut self) {
         let [job] = <[Job; 1]>::try_from(self.held_jobs.take().unwrap()).unwrap();
         assert!(job.is_long() && job.is_bulk());
-        self.finish(true, job.run());
+        self.finish(On::Leader, job.run());
     }
 
     fn begin(&mut self, then: impl IntoIterator<Item = Operation>) -> RequestId {
         let transaction = all(then);
-        self.submit(true, ShardRequest::Transact { transaction })
+        self.submit(On::Leader, ShardRequest::Transact { transaction })
     }
 
     fn verdict_of(&mut self, id: RequestId) -> Result<Verdict, Error> {
@@ -49,7 +49,7 @@ fn shard_7_long_write_holds_back_writes_but_no_get_or_keep_alive() {
     let (long, short) = (shard.begin(increments()), shard.begin([put("a", "7")]));
     assert_eq!(shard.get("a"), None);
     shard
-        .ask(true, ShardRequest::Lease { lease, keep_alive })
+        .ask(On::Leader, ShardRequest::Lease { lease, keep_alive })
         .0
         .unwrap();
     assert!(shard.responses.is_empty());
@@ -124,11 +124,11 @@ fn next_attempt_takes_over_the_evaluation_of_a_long_part() {
     let mut pair = Pair::new();
     pair.other.hold_jobs();
     pair.other.context.step_work = 0;
-    let transfer = pair.home.submit(true, pair.transfer());
+    let transfer = pair.home.submit(On::Leader, pair.transfer());
     for _ in 0..2 {
         pair.exchange();
         pair.home.pass(600);
-        pair.home.call(true, Shard::wake);
+        pair.home.call(On::Leader, Shard::wake);
     }
     pair.exchange();
     pair.other.release_job();
@@ -174,8 +174,8 @@ fn jobs_delete_many_overdue_keys_and_end_a_lease_with_many_keys() {
         shard.context.step_work = ROWS * ROW_WORK;
         shard.pass(1000);
         match reader {
-            0 => shard.call(true, Shard::wake),
-            1 => assert!(shard.scan(true, first(9)).unwrap().items.is_empty()),
+            0 => shard.call(On::Leader, Shard::wake),
+            1 => assert!(shard.scan(On::Leader, first(9)).unwrap().items.is_empty()),
             _ => assert_eq!(
                 shard.transact(all(gets())).unwrap().results[2],
                 OpResult::Got { record: None }
@@ -202,7 +202,7 @@ fn burst_of_short_requests_is_spread_over_turns_in_order() {
                 .eq(&ids[..answered])
         );
         shard.pass(1);
-        shard.call(true, Shard::wake);
+        shard.call(On::Leader, Shard::wake);
     }
 }
 

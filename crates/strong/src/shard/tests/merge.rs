@@ -33,7 +33,7 @@ fn review(shard: &mut Replicas, table: &ShardTable) -> Option<Report> {
     shard.leader.configure(&shard.sharding);
     let mut report = None;
     for _ in 0..2 {
-        shard.call(true, |one, context, out| {
+        shard.call(On::Leader, |one, context, out| {
             report = one.review_split(context, settings, out).or(report)
         });
     }
@@ -119,12 +119,12 @@ fn split_4_parent_without_its_partner_asks_for_an_abort_and_stays_sealed() {
 fn split_7_past_versions_delay_a_merge_and_the_child_covers_the_window() {
     let emptied = |idle_ms| {
         sealed_after(|parent| {
-            parent.keep(Some(400));
+            parent.keep_versions_for(Some(400));
             parent.run(put("a", "1")).unwrap();
             parent.run(Operation::Delete { key: bytes("a") }).unwrap();
             for _ in 0..idle_ms / 100 {
                 parent.pass(100);
-                parent.keep(Some(400));
+                parent.keep_versions_for(Some(400));
             }
         })
     };

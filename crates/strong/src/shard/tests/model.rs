@@ -81,7 +81,7 @@ fn check(shard: &mut Replicas, random: &SeededRandom) {
     };
     let mut scanned = Vec::new();
     loop {
-        let page = shard.scan(true, scan.clone()).unwrap();
+        let page = shard.scan(On::Leader, scan.clone()).unwrap();
         scanned.extend(page.items.into_iter().map(|item| (item.key, item.record)));
         let Some(last) = page.resume_after else { break };
         scan.range = scan.rest_after(&last);

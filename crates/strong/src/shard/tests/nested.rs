@@ -101,7 +101,7 @@ fn nested_2_a_read_reports_a_committed_revision_before_it_is_applied() {
 fn nested_3_later_parts_of_a_read_ignore_later_writes() {
     let mut shard = Replicas::new();
     shard.pass(1000);
-    shard.keep(Some(60_000));
+    shard.keep_versions_for(Some(60_000));
     shard
         .transact(all([put("a", "3"), put("b", "1"), put("c", "2")]))
         .unwrap();

@@ -37,7 +37,7 @@ fn future_revision_is_an_error() {
         min_revision: revision,
     };
     assert_eq!(
-        shard.ask(true, get("k", mode)),
+        shard.ask(On::Leader, get("k", mode)),
         (Err(error), Barrier::Confirmed(current))
     );
 }
@@ -141,7 +141,7 @@ fn range_delete_is_refused_beyond_its_limit() {
 
     // A page skips a bounded number of deleted keys.
     shard.run(put("z", "")).unwrap();
-    let page = shard.scan(true, first(5)).unwrap();
+    let page = shard.scan(On::Leader, first(5)).unwrap();
     assert_eq!(
         (super::keys(&page), page.resume_after.clone()),
         (vec!["0"], Some(bytes("9999")))
@@ -201,7 +201,7 @@ fn idempotency_key_replays_the_result_for_its_window() {
     let add = |by| Transaction::of(increment("n", by)).with_idempotency_key(bytes("id"));
     let first = shard.transact(add(1)).unwrap();
     let (again, barrier) = shard.ask(
-        true,
+        On::Leader,
         ShardRequest::Transact {
             transaction: add(1),
         },

@@ -13,12 +13,12 @@ impl Replicas {
     fn with_past() -> Self {
         let mut shard = Self::new();
         shard.pass(1000);
-        shard.keep(Some(KEEP_MS));
+        shard.keep_versions_for(Some(KEEP_MS));
         shard.commit();
         shard
     }
 
-    pub(super) fn keep(&mut self, millis: Option<u64>) {
+    pub(super) fn keep_versions_for(&mut self, millis: Option<u64>) {
         self.context.keep_versions_ms = millis;
         let settings = SplitSettings {
             chunk_len: 600,
@@ -26,7 +26,7 @@ impl Replicas {
             retention: Duration::ZERO,
             release_after: Duration::MAX,
         };
-        self.call(true, |shard, context, out| {
+        self.call(On::Leader, |shard, context, out| {
             _ = shard.review_split(context, settings, out)
         });
     }
@@ -34,7 +34,7 @@ impl Replicas {
     pub(super) fn get_at(&mut self, key: &str, at: Moment) -> Result<Option<Record>, Error> {
         record(
             self.ask(
-                true,
+                On::Leader,
                 PastRequest::Get {
                     key: bytes(key),
                     at,
@@ -50,7 +50,7 @@ impl Replicas {
         loop {
             let page = page(
                 self.ask(
-                    true,
+                    On::Leader,
                     PastRequest::Scan {
                         scan: scan.clone(),
                         at,
@@ -70,7 +70,7 @@ impl Replicas {
     fn versions(&mut self, key: &str, before: Option<Revision>, limit: u32) -> VersionPage {
         match self
             .ask(
-                true,
+                On::Leader,
                 PastRequest::Versions {
                     key: bytes(key),
                     before,
@@ -101,7 +101,7 @@ impl Replicas {
     }
 
     fn items(&mut self) -> Vec<Item> {
-        self.scan(true, first(10_000)).unwrap().items
+        self.scan(On::Leader, first(10_000)).unwrap().items
     }
 }
 
@@ -164,7 +164,7 @@ fn window_1_every_moment_in_the_window_has_its_state() {
         match random.below(12) {
             0 => {
                 shard.restart();
-                shard.keep(Some(KEEP_MS));
+                shard.keep_versions_for(Some(KEEP_MS));
             }
             1 => shard.flush(),
             2..5 => drop(shard.stored_tables()),
@@ -226,7 +226,7 @@ fn versions_include_deletions_and_the_record_from_before_the_window() {
     let oldest = shard.present();
     assert_eq!(shard.get_at("k", oldest), Err(Error::VersionsNotKept));
     let lease = shard.grant(60);
-    shard.keep(Some(KEEP_MS));
+    shard.keep_versions_for(Some(KEEP_MS));
     for operation in [
         put_with("k", Expiry::Never, Some(lease)),
         Operation::Revoke { lease },
@@ -296,7 +296,7 @@ fn window_2_time_that_was_read_keeps_its_state_under_a_slower_leader() {
     let mut shard = Replicas::with_past();
     let at = Moment::Time { time: 1050 };
     let early = shard.submit(
-        true,
+        On::Leader,
         PastRequest::Get {
             key: bytes("k"),
             at,
@@ -362,11 +362,11 @@ fn window_4_window_follows_the_policy_of_the_latest_view() {
     let empty = shard.present();
     shard.run(put("k", "1")).unwrap();
     shard.context.epoch = Epoch::new(5);
-    shard.keep(Some(100 * KEEP_MS));
+    shard.keep_versions_for(Some(100 * KEEP_MS));
     shard.restart();
     shard.context.epoch = Epoch::new(4);
     for outdated in [None, Some(KEEP_MS)] {
-        shard.keep(outdated);
+        shard.keep_versions_for(outdated);
         shard.wait(20 * KEEP_MS);
         assert_eq!(shard.get_at("k", empty), Ok(None));
     }
@@ -377,7 +377,7 @@ fn window_4_window_follows_the_policy_of_the_latest_view() {
         Err(Error::BeforeWindow { .. })
     ));
     shard.run(put("k", "2")).unwrap();
-    shard.keep(None);
+    shard.keep_versions_for(None);
     assert_eq!(
         (shard.stored_rows(Table::Past), shard.follower.past_len()),
         (0, 0)
@@ -404,7 +404,7 @@ fn window_1_floor_rises_on_request_and_at_an_unrecorded_change() {
     ] {
         let mut shard = Replicas::new();
         shard.run(put(&long_key, "")).unwrap();
-        shard.keep(Some(KEEP_MS));
+        shard.keep_versions_for(Some(KEEP_MS));
         assert!(matches!(
             shard.run(put(&long_key, "")),
             Err(Error::Invalid { .. })
@@ -413,7 +413,7 @@ fn window_1_floor_rises_on_request_and_at_an_unrecorded_change() {
         shard
             .run(put(&"k".repeat(limits::KEY_LEN_MAX), "1"))
             .unwrap();
-        shard.ask(true, request).0.unwrap();
+        shard.ask(On::Leader, request).0.unwrap();
         let after = shard.present();
         let items = shard.items();
         shard.run(put("new", "2")).unwrap();
@@ -475,7 +475,7 @@ fn replaced_values_beyond_one_entry_are_refused_divided_or_marked() {
         let mut program = Script::program(&[&format!("delete {}", keys.join(",delete "))]);
         program.string_len_max = 1;
         let transaction = all([Operation::Run { program }]);
-        shard.submit(true, ShardRequest::Transact { transaction });
+        shard.submit(On::Leader, ShardRequest::Transact { transaction });
         for _ in 0..COUNT {
             shard.commit();
             shard.wait(1);
@@ -626,7 +626,7 @@ fn window_2_leader_without_the_time_of_a_peer_logs_no_time() {
         uncertainty_ms: 1 << 40,
         ..confirmed
     };
-    shard.keep(Some(KEEP_MS));
+    shard.keep_versions_for(Some(KEEP_MS));
     assert_eq!(shard.run(put("k", "2")), Err(Error::NotLeader));
     shard.context.now = confirmed;
     shard.run(put("k", "3")).unwrap();
@@ -663,7 +663,7 @@ fn range_read_across_shards_counts_only_its_final_items_towards_the_size_limit()
     let transaction = all([range(read)]);
     let id = pair
         .home
-        .submit(true, ShardRequest::Transact { transaction });
+        .submit(On::Leader, ShardRequest::Transact { transaction });
     pair.exchange();
     let result = verdict(pair.home.response(id).unwrap().0)
         .unwrap()

@@ -47,7 +47,7 @@ fn plain_1_short_path_equals_the_general_evaluation() {
         let event = random.below(16);
         for shard in [&mut short, &mut general] {
             shard.pass(1);
-            shard.keep((round >= 500).then_some(100));
+            shard.keep_versions_for((round >= 500).then_some(100));
             shard.context.entry_len_max = 4096;
             shard.context.is_disk_full = event == 0;
             shard.context.is_quota_reached = event == 1;
@@ -69,18 +69,18 @@ fn plain_1_short_path_equals_the_general_evaluation() {
         transaction
             .otherwise
             .push(Operation::Get { key: bytes("0") });
-        let expected = general.ask(true, ShardRequest::Transact { transaction });
-        assert_eq!(short.ask(true, plain), expected);
+        let expected = general.ask(On::Leader, ShardRequest::Transact { transaction });
+        assert_eq!(short.ask(On::Leader, plain), expected);
         assert_eq!(short.log.last(), general.log.last());
 
         let recent = ReadMode::Stale {
             max_stale_ms: Some(0),
             min_revision: Revision::NONE,
         };
-        let (expected, Barrier::Observed(revision)) = general.ask(true, get("0", recent)) else {
+        let (expected, Barrier::Observed(revision)) = general.ask(On::Leader, get("0", recent)) else {
             panic!("a stale read needs no round");
         };
-        let read = short.ask(true, get("0", ReadMode::Leader));
+        let read = short.ask(On::Leader, get("0", ReadMode::Leader));
         assert_eq!(read, (expected, Barrier::Confirmed(revision)));
     }
 }

@@ -36,7 +36,7 @@ impl Replicas {
 
     fn watch(&mut self, key: &str) -> Transaction {
         let Ok(ShardResponse::Record { record, revision }) =
-            self.ask(true, get(key, ReadMode::Leader)).0
+            self.ask(On::Leader, get(key, ReadMode::Leader)).0
         else {
             panic!("no record");
         };
@@ -188,14 +188,14 @@ fn clear_keeps_leases_and_idempotency_records_and_leaves_no_index_rows() {
         lease,
         keep_alive: false,
     };
-    let described = shard.ask(true, request).0;
+    let described = shard.ask(On::Leader, request).0;
     assert!(matches!(described, Ok(ShardResponse::Lease { lease, .. }) if lease.keys == 0));
     assert_eq!(
         shard.run(Operation::Revoke { lease }),
         Ok(OpResult::Deleted { keys: 0 })
     );
     shard.wait(601_000);
-    assert_eq!(keys(&shard.scan(true, super::first(9)).unwrap()), ["soon"]);
+    assert_eq!(keys(&shard.scan(On::Leader, super::first(9)).unwrap()), ["soon"]);
     assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
 }
 

@@ -8,7 +8,7 @@ impl Replicas {
         let keys = keys.iter().copied().map(bytes).collect();
         let (waiter, wait_ms) = (Waiter { id, keys, want }, 3000);
         let request = QueueRequest::Wait { waiter, wait_ms };
-        self.submit(true, ShardRequest::Queue { request })
+        self.submit(On::Leader, ShardRequest::Queue { request })
     }
 
     fn queue_for_lock(&mut self, lease: LeaseId) -> RequestId {
@@ -25,7 +25,7 @@ impl Replicas {
 
     fn start(&mut self, operation: Operation) -> RequestId {
         let transaction = Transaction::of(operation);
-        self.submit(true, ShardRequest::Transact { transaction })
+        self.submit(On::Leader, ShardRequest::Transact { transaction })
     }
 
     fn run_for(&mut self, waiter: WaiterId, operation: Operation) {
@@ -141,7 +141,7 @@ fn queues_1_claims_and_writes_run_in_order_of_arrival() {
     assert_eq!(shard.turn(queued), Some(true));
     assert_eq!(shard.get("a").unwrap().value, "between");
     let request = QueueRequest::Leave { id: second };
-    shard.submit(true, ShardRequest::Queue { request });
+    shard.submit(On::Leader, ShardRequest::Queue { request });
     assert_eq!(shard.get("a").unwrap().value, "the last one");
 }
 
@@ -185,7 +185,7 @@ fn claim_of_all_keys_holds_back_expiry_and_no_other_reader_sees_an_expired_key()
     let line = format!("stop {},get early,get read", shard.context.now.wall);
     shard.queue(WaiterId::Random { number: 1 }, Want::Claim, &[""]);
     shard.wait(500);
-    let read = shard.submit(true, get("read", ReadMode::Leader));
+    let read = shard.submit(On::Leader, get("read", ReadMode::Leader));
     let program = Program {
         is_optimistic: true,
         ..Script::program(&[&line, "count"])

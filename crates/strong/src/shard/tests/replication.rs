@@ -12,19 +12,19 @@ fn shard_1_response_waits_for_the_entries_that_it_has_seen() {
         Transaction::of(put("k", "")).when(bytes("k"), Check::Exists { exists: false });
     let create = ShardRequest::Transact { transaction };
     assert_eq!(
-        shard.ask(true, create.clone()).1,
+        shard.ask(On::Leader, create.clone()).1,
         Barrier::Appended(committed.next())
     );
     assert_eq!(
-        shard.ask(true, create).1,
+        shard.ask(On::Leader, create).1,
         Barrier::Confirmed(committed.next())
     );
     assert_eq!(
-        shard.ask(true, get("k", ANY_AGE)).1,
+        shard.ask(On::Leader, get("k", ANY_AGE)).1,
         Barrier::Observed(committed.next())
     );
     assert_eq!(
-        shard.ask(true, get("other", ReadMode::Leader)).1,
+        shard.ask(On::Leader, get("other", ReadMode::Leader)).1,
         Barrier::Confirmed(committed)
     );
 }
@@ -36,7 +36,7 @@ fn bounded_stale_read_on_the_leader_needs_no_further_round() {
         max_stale_ms: Some(100),
         min_revision: Revision::NONE,
     };
-    let barrier = shard.ask(true, get("k", mode)).1;
+    let barrier = shard.ask(On::Leader, get("k", mode)).1;
     assert_eq!(barrier, Barrier::Observed(shard.last()));
 }
 
@@ -52,7 +52,7 @@ fn page_does_not_wait_for_the_writes_of_distant_keys() {
         shard.run(put(distant, "")).unwrap();
         let page = shard
             .scan(
-                true,
+                On::Leader,
                 Scan {
                     reverse,
                     ..first(1)
@@ -84,7 +84,7 @@ fn get_after_a_lost_put() -> Option<Record> {
     shard.elect();
     let transaction = Transaction::of(put("k", ""));
     assert_eq!(
-        shard.ask(false, ShardRequest::Transact { transaction }).0,
+        shard.ask(On::Follower, ShardRequest::Transact { transaction }).0,
         Err(Error::NotLeader)
     );
     shard.elect();
@@ -133,12 +133,12 @@ fn pinned_snapshot_stays_until_it_is_idle() {
     for _ in 0..2 {
         shard.wait(59_000);
         assert_eq!(
-            keys(&page(shard.ask(true, scan.clone()).0).unwrap()),
+            keys(&page(shard.ask(On::Leader, scan.clone()).0).unwrap()),
             ["a", "b"]
         );
     }
     shard.wait(60_000);
-    assert_eq!(shard.ask(true, scan).0, Err(Error::PinLost));
+    assert_eq!(shard.ask(On::Leader, scan).0, Err(Error::PinLost));
 }
 
 #[test]
@@ -149,14 +149,14 @@ fn pins_1_new_leader_serves_the_same_snapshot_while_it_is_in_use() {
     shard.run(put("b", "")).unwrap();
     let pass = |shard: &mut Replicas, millis| {
         shard.commit();
-        shard.call(false, Shard::wake);
+        shard.call(On::Follower, Shard::wake);
         shard.wait(millis);
-        shard.call(false, Shard::wake);
+        shard.call(On::Follower, Shard::wake);
     };
     for _ in 0..2 {
         for _ in 0..3 {
             pass(&mut shard, 40_000);
-            assert_eq!(keys(&page(shard.ask(true, scan.clone()).0).unwrap()), ["a"]);
+            assert_eq!(keys(&page(shard.ask(On::Leader, scan.clone()).0).unwrap()), ["a"]);
         }
         shard.commit();
         shard.elect();
@@ -174,7 +174,7 @@ fn pins_1_snapshot_of_uncommitted_entries_ends_with_the_tenure() {
     let scan = pin(&mut shard);
     for _ in 0..2 {
         shard.elect();
-        assert_eq!(shard.ask(true, scan.clone()).0, Err(Error::PinLost));
+        assert_eq!(shard.ask(On::Leader, scan.clone()).0, Err(Error::PinLost));
     }
 }
 
@@ -184,13 +184,13 @@ fn snapshots_of_scans_do_not_displace_a_held_one_on_any_replica() {
     let (read, revision) = (crate::model::PinnedRead::Hold, shard.last());
     let held = pin(&mut shard);
     shard
-        .ask(true, ShardRequest::ReadPinned { read, revision })
+        .ask(On::Leader, ShardRequest::ReadPinned { read, revision })
         .0
         .unwrap();
     let scans = Vec::from_iter((0..=crate::model::limits::PINS_MAX).map(|_| pin(&mut shard)));
     for _ in 0..2 {
-        shard.ask(true, held.clone()).0.unwrap();
-        assert_eq!(shard.ask(true, scans[0].clone()).0, Err(Error::PinLost));
+        shard.ask(On::Leader, held.clone()).0.unwrap();
+        assert_eq!(shard.ask(On::Leader, scans[0].clone()).0, Err(Error::PinLost));
         shard.commit();
         shard.elect();
     }
@@ -207,14 +207,14 @@ fn ended_scans_do_not_displace_a_running_one_on_any_replica() {
         );
         ended.push(pin(&mut shard));
         shard
-            .ask(true, ShardRequest::ReadPinned { read, revision })
+            .ask(On::Leader, ShardRequest::ReadPinned { read, revision })
             .0
             .unwrap();
     }
     for _ in 0..2 {
-        shard.ask(true, running.clone()).0.unwrap();
-        shard.ask(true, ended[1].clone()).0.unwrap();
-        assert_eq!(shard.ask(true, ended[0].clone()).0, Err(Error::PinLost));
+        shard.ask(On::Leader, running.clone()).0.unwrap();
+        shard.ask(On::Leader, ended[1].clone()).0.unwrap();
+        assert_eq!(shard.ask(On::Leader, ended[0].clone()).0, Err(Error::PinLost));
         shard.commit();
         shard.elect();
     }
@@ -290,7 +290,7 @@ fn follower_shares_a_value_only_if_it_is_most_of_its_entry() {
     ] {
         shard.transact(transaction).unwrap();
         shard.commit();
-        let stored = record(shard.ask(false, get("k", ANY_AGE)).0).unwrap();
+        let stored = record(shard.ask(On::Follower, get("k", ANY_AGE)).0).unwrap();
         assert_eq!(stored, shard.get("k"));
         let entry = shard.log.last().unwrap().as_ref().unwrap().as_ptr_range();
         assert_eq!(entry.contains(&stored.unwrap().value.as_ptr()), is_shared);

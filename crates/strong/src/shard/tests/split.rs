@@ -159,7 +159,7 @@ fn split_2_import_waits_for_the_commit_of_its_state() {
     let mut family = Family::new();
     let parent = &mut family.shards[PARENT];
     parent.script(&["clear"]);
-    parent.call(true, |shard, context, out| {
+    parent.call(On::Leader, |shard, context, out| {
         shard.review_split(context, SETTINGS, out);
         let expected = Barrier::Observed(context.last_index);
         let waiting = out
@@ -211,7 +211,7 @@ fn split_3_seal_waits_for_a_staged_write() {
     program.string_len_max = 1;
     let transaction = Transaction::of(Operation::Run { program });
     family.shards[PARENT].context.entry_len_max = 2000;
-    let id = family.shards[PARENT].submit(true, ShardRequest::Transact { transaction });
+    let id = family.shards[PARENT].submit(On::Leader, ShardRequest::Transact { transaction });
     family.finish();
     assert!(family.shards[PARENT].response(id).unwrap().0.is_ok());
     assert_eq!(family.shards[UPPER].copied_rows().len(), 151);

@@ -11,7 +11,7 @@ fn begin() -> (Replicas, RequestId) {
     shard.context.entry_len_max = ENTRY_LEN;
     shard.run(put("old", "1")).unwrap();
     shard.commit();
-    let id = shard.submit(true, large_write());
+    let id = shard.submit(On::Leader, large_write());
     (shard, id)
 }
 
@@ -41,7 +41,7 @@ impl Replicas {
     }
 
     fn key_count(&mut self) -> usize {
-        self.scan(true, first(100)).unwrap().items.len()
+        self.scan(On::Leader, first(100)).unwrap().items.len()
     }
 }
 
@@ -70,7 +70,7 @@ fn staged_write_1_failover_after_any_entry_applies_all_or_nothing() {
         assert!(!shard.stored_tables().contains(&Table::Staged));
         assert_eq!(shard.leader.digest(), shard.follower.digest());
 
-        let retry = shard.submit(true, large_write());
+        let retry = shard.submit(On::Leader, large_write());
         while shard.commit_one() {}
         let retried = verdict(shard.response(retry).unwrap().0).unwrap();
         assert_eq!((retried.replayed, shard.key_count()), (count == KEYS, KEYS));
@@ -84,13 +84,13 @@ fn staged_write_1_failover_after_any_entry_applies_all_or_nothing() {
 fn staged_write_2_no_read_sees_a_part_and_other_writes_follow() {
     let (mut shard, _) = begin();
     let transaction = Transaction::of(put("k9", "later"));
-    shard.submit(true, ShardRequest::Transact { transaction });
+    shard.submit(On::Leader, ShardRequest::Transact { transaction });
     let (mut scans, mut redirects) = (Vec::new(), 0);
     while shard.commit_one() {
         assert!(shard.last().get() - shard.leader.applied().get() <= 5);
         let (scan, mode) = (first(100), ReadMode::Leader);
-        scans.push(shard.submit(true, ShardRequest::Scan { scan, mode }));
-        match shard.scan(false, first(100)) {
+        scans.push(shard.submit(On::Leader, ShardRequest::Scan { scan, mode }));
+        match shard.scan(On::Follower, first(100)) {
             Ok(page) => assert!([1, KEYS].contains(&page.items.len())),
             Err(error) => redirects += usize::from(error == Error::NotLeader),
         }
@@ -127,7 +127,7 @@ fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
             (record.kind(), &record.value[..]),
             (Kind::PLAIN, &b"ab\0\0"[..])
         );
-        assert_eq!(shard.scan(true, first(1)).unwrap().items[0].record, record);
+        assert_eq!(shard.scan(On::Leader, first(1)).unwrap().items[0].record, record);
         let (is, value) = (Comparison::Equal, record.value);
         let check = all([]).when(bytes("s"), Check::Value { is, value });
         assert!(shard.transact(check).unwrap().succeeded());
@@ -145,7 +145,7 @@ fn large_write_to_one_key_takes_small_entries_and_one_to_two_keys_keeps_its_revi
         let mut program = Script::program(&[&format!("{heads},{rows}")]);
         program.string_len_max = 1;
         let transaction = Transaction::of(Operation::Run { program });
-        let id = shard.submit(true, ShardRequest::Transact { transaction });
+        let id = shard.submit(On::Leader, ShardRequest::Transact { transaction });
         for _ in 0..20 {
             shard.wait(0);
             shard.commit();

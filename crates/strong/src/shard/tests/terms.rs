@@ -22,10 +22,10 @@ fn in_term(term: u64, transaction: Transaction) -> Transaction {
 fn term_1_logged_term_binds_later_leaders_with_an_older_view() {
     let mut shard = Replicas::new();
     let request = raise(&shard, 2);
-    verdict(shard.ask(true, request).0).unwrap();
+    verdict(shard.ask(On::Leader, request).0).unwrap();
     // A fence of an earlier term that arrives late must not lower the term.
     let request = raise(&shard, 1);
-    verdict(shard.ask(true, request).0).unwrap();
+    verdict(shard.ask(On::Leader, request).0).unwrap();
     shard.commit();
     for change_leader in [|_: &mut Replicas| (), Replicas::elect, Replicas::restart] {
         change_leader(&mut shard);
@@ -64,7 +64,7 @@ fn term_1_fence_waits_for_a_prepared_transaction_and_refuses_later_parts() {
     let mut pair = Pair::new();
     pair.prepare();
     let request = raise(&pair.other, 1);
-    let fence = pair.other.submit(true, request);
+    let fence = pair.other.submit(On::Leader, request);
     pair.other.commit();
     assert!(pair.other.response(fence).is_none());
     pair.exchange();
@@ -75,7 +75,7 @@ fn term_1_fence_waits_for_a_prepared_transaction_and_refuses_later_parts() {
     let transaction = all([increment(&pair.home_key, 1), increment(&pair.other_key, 1)]);
     let late = pair
         .home
-        .submit(true, ShardRequest::Transact { transaction });
+        .submit(On::Leader, ShardRequest::Transact { transaction });
     pair.exchange();
     assert_eq!(pair.home.response(late).unwrap().0, Err(Error::TermEnded));
     assert_eq!(pair.home.get(&pair.home_key).unwrap().value, "-5");

@@ -78,7 +78,7 @@ impl Family {
 
     pub(super) fn review(&mut self, shard: usize) {
         let mut report = None;
-        self.shards[shard].call(true, |one, context, out| {
+        self.shards[shard].call(On::Leader, |one, context, out| {
             report = one.review_split(context, self.settings, out)
         });
         match report {
@@ -127,7 +127,7 @@ impl Family {
     /// Starts a transaction that increments a key of `home` and one of `other`.
     pub(super) fn transfer(&mut self, home: usize, other: usize) -> RequestId {
         let transaction = all([home, other].map(|shard| increment(&self.key(shard, 0), 1)));
-        self.shards[home].submit(true, ShardRequest::Transact { transaction })
+        self.shards[home].submit(On::Leader, ShardRequest::Transact { transaction })
     }
 }
 
@@ -139,13 +139,13 @@ impl Stepped for Family {
     fn step(&mut self) {
         for from in 0..4 {
             self.shards[from].pass(20);
-            self.shards[from].call(true, Shard::wake);
+            self.shards[from].call(On::Leader, Shard::wake);
             self.review(from);
             self.shards[from].commit();
             let network = &mut self.shards[from].network;
             for packet in network.take_if(|one| Some(one.to.index()) != self.unreachable) {
                 let receiver = &mut self.shards[packet.to.index()];
-                receiver.call(true, |one, context, out| match packet.message {
+                receiver.call(On::Leader, |one, context, out| match packet.message {
                     Message::Import { origin, effects } => {
                         one.import(context, &origin, &effects, self.replicated, out)
                     }

@@ -22,7 +22,7 @@ fn retired(kinds: &[Kind]) -> Family {
         );
         let (key, parent) = (family.key(PARENT, number), &mut family.shards[PARENT]);
         parent.run(put(&key, "value")).unwrap();
-        parent.call(true, |shard, context, out| {
+        parent.call(On::Leader, |shard, context, out| {
             shard.serve(context, out, |server| {
                 server.turn.append(effects, true);
             });

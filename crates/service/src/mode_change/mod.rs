@@ -13,9 +13,7 @@ use ringwood_backup::ledger::{Ledger, Work};
 use ringwood_control::topology::{Feature, Generation, Refused, Trash};
 use ringwood_node::{Namespace, NodeError, Policy, PolicyChange, StagingRequest, Swap};
 
-use super::roles::describe_role;
-use super::{Namespaces, SCRIPTS_NAMESPACE};
-use crate::admin::{ClusterSnapshot, wait_for_peers};
+use crate::admin::{ClusterSnapshot, Namespaces, SCRIPTS_NAMESPACE, describe_role, wait_for_peers};
 use crate::backup::LedgerRegister;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
