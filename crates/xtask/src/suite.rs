@@ -7,8 +7,10 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::slice;
 
 use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
 
 use crate::cargo::{self, SLOW_PROFILE};
 
@@ -27,15 +29,19 @@ pub(crate) struct Arguments {
     /// Run only the slow tests.
     #[arg(long, conflicts_with = "full")]
     slow: bool,
-    /// Run only one kind of the slow tests.
+    /// Run only one part of the slow tests.
     #[arg(long, requires = "slow")]
-    only: Option<Kind>,
+    only: Option<Part>,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
-enum Kind {
+#[derive(Clone, Copy, ValueEnum)]
+enum Part {
+    /// The unit tests of all crates but the engine.
     Unit,
+    /// The integration tests of the node, the simulator and the crates above them.
     Integration,
+    /// The engine's tests, and the integration tests of the protocols and the metadata.
+    Foundations,
 }
 
 /// Tests that share a build.
@@ -61,24 +67,49 @@ const DOCTESTS: Selection = Selection {
 };
 
 /// Unit tests need a second copy of their crate. An optimised one pays only for the engine.
-const SLOW_UNIT_TESTS: [Selection; 2] = [
-    Selection {
-        profile: "test",
-        targets: &["--workspace", "--exclude=ringwood-lsm", "--lib", "--bins"],
-        filters: SLOW,
-    },
-    Selection {
-        profile: SLOW_PROFILE,
-        targets: &["--package=ringwood-lsm", "--lib"],
-        filters: SLOW,
-    },
-];
+const SLOW_UNIT_TESTS: Selection = Selection {
+    profile: "test",
+    targets: &["--workspace", "--exclude=ringwood-lsm", "--lib", "--bins"],
+    filters: SLOW,
+};
 
 const SLOW_INTEGRATION_TESTS: Selection = Selection {
     profile: SLOW_PROFILE,
-    targets: &["--workspace", "--test=*"],
+    targets: &[
+        "--workspace",
+        "--exclude=ringwood-lsm",
+        "--exclude=ringwood-protocol",
+        "--exclude=ringwood-control",
+        "--test=*",
+    ],
     filters: SLOW,
 };
+
+const SLOW_FOUNDATION_TESTS: [Selection; 2] = [
+    Selection {
+        targets: &["--package=ringwood-lsm", "--lib"],
+        ..SLOW_INTEGRATION_TESTS
+    },
+    Selection {
+        targets: &[
+            "--package=ringwood-lsm",
+            "--package=ringwood-protocol",
+            "--package=ringwood-control",
+            "--test=*",
+        ],
+        ..SLOW_INTEGRATION_TESTS
+    },
+];
+
+impl Part {
+    const fn selections(self) -> &'static [Selection] {
+        match self {
+            Self::Unit => &[SLOW_UNIT_TESTS],
+            Self::Integration => &[SLOW_INTEGRATION_TESTS],
+            Self::Foundations => &SLOW_FOUNDATION_TESTS,
+        }
+    }
+}
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let has_nextest = has_nextest();
@@ -91,17 +122,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         }
     }
     if arguments.slow || arguments.full {
-        let unit = || {
-            SLOW_UNIT_TESTS
-                .iter()
-                .try_for_each(|tests| test(root, tests))
+        let parts = match &arguments.only {
+            Some(part) => slice::from_ref(part),
+            None => Part::value_variants(),
         };
-        let integration = || test(root, &SLOW_INTEGRATION_TESTS);
-        return match arguments.only {
-            Some(Kind::Unit) => unit(),
-            Some(Kind::Integration) => integration(),
-            None => unit().and_then(|()| integration()),
-        };
+        let mut selections = parts.iter().flat_map(|part| part.selections());
+        return selections.try_for_each(|tests| test(root, tests));
     }
     println!("The quick tests passed. `cargo xtask test --full` also runs the slow ones.");
     Ok(())

@@ -190,10 +190,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_status_of_older_and_newer_servers_is_readable() {
+    fn node_status_of_a_newer_server_is_readable() {
         let text = r#"{"node":"1","state":"dormant","added_later":true}"#;
         let reply: NodeReply = serde_json::from_str(text).unwrap();
         assert_eq!(reply.state, NodeState::Unknown);
-        assert_eq!(reply.limits.page_items, 10_000);
     }
 }

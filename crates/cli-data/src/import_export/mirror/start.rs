@@ -314,7 +314,7 @@ impl Link {
             position.needs_comparison |= self.options.replace && !owns_all_keys;
         }
         // A mirror with a prefix reads its own position before each further store.
-        self.saved.0 = Some(stored.serial).filter(|_| self.is_whole());
+        self.saved.0 = self.is_whole().then_some(stored.serial);
         self.sign()?;
         if !was_released || self.position.doubt.is_some() {
             self.fence_predecessor(in_flight)?;

@@ -1,7 +1,7 @@
 //! Stored positions, and the reports on the lag of a standby.
 
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringwood_client::admin::PolicySpec;
 use ringwood_client::{Client, Code, Method, Routing};
@@ -55,11 +55,11 @@ async fn report(client: &Client) -> Option<(String, f64)> {
 
 /// Waits for a report, because a node may learn the role late, or fail to read the position in time.
 async fn await_report(client: &Client, kind: &str, seconds: RangeInclusive<f64>) {
-    let until = Instant::now() + Duration::from_secs(30);
+    let until = tokio::time::Instant::now() + Duration::from_secs(30);
     loop {
         match report(client).await {
             Some((found, lag)) if found == kind && seconds.contains(&lag) => return,
-            other => assert!(Instant::now() < until, "{other:?} instead of {kind:?}"),
+            other => assert!(tokio::time::Instant::now() < until, "{other:?} instead of {kind:?}"),
         }
     }
 }
