@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::error::Code;
-use ringwood_api::json::{CountBody, SetBody};
+use ringwood_api::json::{CountBody, SetBody, SetReply};
 use ringwood_cli_core::client::{Client, missing_key};
 use ringwood_cli_core::outcome::Outcome;
 use ringwood_cli_core::ui::output::{self, Format};
@@ -198,7 +198,11 @@ impl Set {
                 result => output::json(&mut io::stdout(), &result?)?,
             },
             Format::Table => {
-                call.undecoded().prefer_minimal().wait()?;
+                // If a proxy drops the preference, only the set shows that Ringwood has responded.
+                let response = call.undecoded().prefer_minimal().wait()?;
+                if response.status() != 204 {
+                    response.json::<SetReply>()?;
+                }
                 output::note(format, "updated the set");
             }
         }

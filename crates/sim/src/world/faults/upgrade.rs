@@ -27,7 +27,9 @@ impl World {
         let topology = self.sim.nodes.topology().expect("it has formed");
         if topology.is_upgrade_held() {
             let finish = topology.upgrade_command(UpgradeState::FINISHED);
-            self.control.propose(&mut self.sim, finish);
+            // A random node could be a spare, which cannot propose.
+            let patience = Duration::from_micros(CHANGES_WITHIN);
+            self.control.propose_at(&mut self.sim, 0, finish, patience);
             // The command must commit before the faults begin.
             self.run_until(self.sim.now + SECOND);
         }
