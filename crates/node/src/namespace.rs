@@ -13,8 +13,8 @@ mod policy;
 mod quota;
 mod role;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ringwood_control::topology::{Generation, is_hidden, is_in_trash};
 use ringwood_strong::model::Sharding;
@@ -50,6 +50,8 @@ pub struct Namespace {
     pub(crate) id: NamespaceId,
     pub(crate) name: String,
     pub(crate) policy: Policy,
+    /// The stored form of `policy`. A standalone node needs that of every namespace for each change of its metadata.
+    pub(crate) encoded_policy: OnceLock<Box<[u8]>>,
     /// The generation of the shards of a strong namespace, as long as the node is standalone.
     pub(crate) generation: Generation,
     /// The namespace that had this name on this node, until a restore replaced it with this one.
@@ -136,6 +138,7 @@ impl Namespace {
             id,
             name,
             policy,
+            encoded_policy: OnceLock::new(),
             generation: Generation::FIRST,
             predecessor: None,
             drops: 0,
@@ -163,6 +166,7 @@ impl Namespace {
                 bytes_max: self.policy.bytes_max,
                 ..Policy::default()
             },
+            encoded_policy: OnceLock::new(),
             generation: Generation::FIRST,
             predecessor: None,
             drops: self.drops,
@@ -192,6 +196,7 @@ impl Namespace {
         };
         Self {
             policy,
+            encoded_policy: OnceLock::new(),
             requests,
             share,
             ..self.clone()

@@ -304,10 +304,10 @@ impl Catalog {
     /// Returns the strong namespaces of a standalone node in id order, which is the order of their
     /// creation.
     pub(crate) fn standalone_shards(&self) -> Vec<StandaloneShards> {
-        self.by_id()
-            .iter()
-            .filter_map(|one| shards_of(one))
-            .collect()
+        let names = self.names.load();
+        let mut shards = Vec::from_iter(names.all().filter_map(|one| shards_of(one)));
+        shards.sort_unstable_by_key(|one| one.namespace);
+        shards
     }
 
     /// Returns the highest generation that this node has used while standalone.
@@ -330,10 +330,11 @@ impl Catalog {
 }
 
 fn to_committed(namespace: &Namespace) -> topology::Namespace {
+    let policy = (namespace.encoded_policy).get_or_init(|| encode(&namespace.policy));
     topology::Namespace {
         id: namespace.id,
         name: namespace.name.clone(),
-        policy: encode(&namespace.policy),
+        policy: policy.clone(),
         revision: 1,
     }
 }

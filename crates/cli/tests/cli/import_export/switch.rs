@@ -193,6 +193,7 @@ fn default_changes_its_mode_back_and_forth_under_load_and_its_revisions_rise() {
         );
     }
     assert!(revisions[0] >> 48 < revisions[1] >> 48, "{revisions:?}");
+    node.kill();
     node.restart();
     must(&node, "get k").assert_stdout("v");
     assert_eq!(names(&node), ["default"]);
