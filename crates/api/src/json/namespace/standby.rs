@@ -36,7 +36,8 @@ pub enum NamespaceRole {
     #[default]
     Primary,
     /// Only the feeder that holds the present term writes.
-    Standby(Following),
+    // The generator of Python clients cannot resolve a reference inside this variant.
+    Standby(#[schema(inline)] Following),
     /// Nobody writes, because a switch is under way. The namespace becomes a primary again by itself
     /// if the switch does not finish.
     Stopped {

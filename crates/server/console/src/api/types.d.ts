@@ -260,13 +260,6 @@ export type Finding = {
   severe: boolean;
 };
 export type FindingsReply = { cluster: ClusterReply; findings: Finding[]; nodes: NodeRow[] };
-export type Following = {
-  feeder: Feeder;
-  is_loading: boolean;
-  namespace?: string | null;
-  uid?: string | null;
-  urls: string[];
-};
 export type FoundItem = {
   content_type?: string | null;
   context?: string | null;
@@ -438,7 +431,13 @@ export type NamespaceReply = {
 };
 export type NamespaceRole =
   | { state: "primary" }
-  | (Following & { state: "standby" })
+  | (({
+      feeder: Feeder;
+      is_loading: boolean;
+      namespace?: string | null;
+      uid?: string | null;
+      urls: string[];
+    } & Record<string, unknown>) & { state: "standby" })
   | { state: "stopped"; successor: TermId };
 export type NewTokenReply = TokenRow & {
   enforced: boolean;
