@@ -44,7 +44,7 @@ fn bugs_in_replication_and_expiry_are_detected() {
 #[ignore = "slow"]
 fn bugs_in_switches_are_detected() {
     let cases: &[Case<_>] = &[
-        (Plant::SourceNotFenced, &[51], 60, 0),
+        (Plant::SourceNotFenced, &[51], 60, 11),
         (Plant::FeedNotDrained, &[51], 20, 0),
         (Plant::SourceNotDemoted, &[51], 20, 1),
     ];

@@ -319,7 +319,9 @@ impl Requests {
                 resp::encode(&[&b"SET"[..], key, value, b"EX", &text(ttl)], out);
             }
             (Operation::Get, _) => resp::encode(&[&b"GET"[..], key], out),
-            (Operation::Zadd, _) => resp::encode(&[&b"ZADD"[..], b"scores", &text(score), key], out),
+            (Operation::Zadd, _) => {
+                resp::encode(&[&b"ZADD"[..], b"scores", &text(score), key], out);
+            }
             _ => bail!("{operation:?} is not measured on Valkey"),
         }
         Ok(())

@@ -38,8 +38,8 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::guard::{Guard, Risk};
 
-pub(crate) use roles::describe_role;
 pub use ringwood_api::well_known::{ETCD_NAMESPACE, SCRIPTS_NAMESPACE};
+pub(crate) use roles::describe_role;
 
 /// How often to check whether a committed change has reached the local catalog or the shards.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -177,7 +177,10 @@ impl Replicas {
 
     /// Evaluates a transaction, and leaves its entry uncommitted.
     fn transact(&mut self, transaction: Transaction) -> Result<Verdict, Error> {
-        verdict(self.ask(On::Leader, ShardRequest::Transact { transaction }).0)
+        verdict(
+            self.ask(On::Leader, ShardRequest::Transact { transaction })
+                .0,
+        )
     }
 
     fn run(&mut self, operation: Operation) -> Result<OpResult, Error> {

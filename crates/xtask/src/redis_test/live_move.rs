@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use ringwood_testkit::resp::{Connection, Value};
-use ringwood_testkit::{Process, ports, threads, wait};
+use ringwood_testkit::{Process, http, ports, threads, wait};
 use serde_json::Value as Json;
 
 use super::generate::Generator;
@@ -84,7 +84,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         |is_over| write(origin, &mut random, &keys, is_over),
         || kill_and_resume(&mut source, start),
     )?;
-    find_differences(import, &mut source, &mut connect(address)?)?;
+    let tamper = |line: &str| write_as_import(server.url(), address, line);
+    find_differences(import, &mut source, &mut connect(address)?, &tamper)?;
     let again = importer("redis")
         .arg(format!("redis://{origin}"))
         .output()?;
@@ -203,20 +204,28 @@ fn kill_and_resume(source: &mut Connection, start: impl Fn() -> Result<Import>) 
     Ok(second)
 }
 
+/// Sends a command to database 0 with the term of the import, because a standby refuses other writers.
+fn write_as_import(url: &str, address: SocketAddr, line: &str) -> Result<()> {
+    let current = http::ask(url, "/v1/namespaces/redis/role")?["current"].take();
+    let uid = current["uid"].as_str().context("the role has no uid")?;
+    let term = format!("ringwood.term {uid}.{}", current["term"]);
+    let words = |line: &str| Vec::from_iter(line.split(' ').map(str::to_owned));
+    must(&mut connect(address)?, &[words(&term), words(line)])
+}
+
 /// Changes Ringwood behind the import, breaks the link, and ends the import once it has noticed.
 fn find_differences(
     mut import: Import,
     source: &mut Connection,
     target: &mut Connection,
+    tamper: &dyn Fn(&str) -> Result<()>,
 ) -> Result<()> {
     let mut random = Generator::new(0, false);
-    must(
-        target,
-        &["set writes -5", "set stray 1"].map(|line| random.fill(line)),
-    )?;
+    tamper("set writes -5")?;
+    tamper("set stray 1")?;
     source.call(&["client", "kill", "type", "replica"])?;
     import.until(|line| line["equal"] == true && line["recopied"].as_u64() >= Some(2))?;
-    write_to_expired_key(source, target)?;
+    write_to_expired_key(source, target, tamper)?;
     // The import must replace both of its ordinary connections, also during the switch.
     target.call(&["client", "kill", "type", "normal"])?;
     source.call(&["client", "kill", "type", "normal"])?;
@@ -238,7 +247,11 @@ fn find_differences(
 }
 
 /// Checks that the import repairs a key that is gone when a write to it arrives, as after its expiry.
-fn write_to_expired_key(source: &mut Connection, target: &mut Connection) -> Result<()> {
+fn write_to_expired_key(
+    source: &mut Connection,
+    target: &mut Connection,
+    tamper: &dyn Fn(&str) -> Result<()>,
+) -> Result<()> {
     let arrives = |target: &mut Connection, expected: &str| {
         wait::retry(REPAIR_LIMIT, PAUSE, || {
             let found = target.call(&["get", "limiter"])?.text();
@@ -249,7 +262,7 @@ fn write_to_expired_key(source: &mut Connection, target: &mut Connection) -> Res
     source.call(&["select", "0"])?;
     source.call(&["set", "limiter", "5"])?;
     arrives(target, "5")?;
-    target.call(&["del", "limiter"])?;
+    tamper("del limiter")?;
     source.call(&["incr", "limiter"])?;
     arrives(target, "6")?;
     // The value is visible before the repair ends, and an interrupted repair restarts the comparison.

@@ -14,7 +14,8 @@ use super::row::FieldKind::{self, Bytes, Choice, Count, Rate, Seconds, Switch, T
 use super::row::FieldScope::{Eventual, Splitting, Strong};
 use super::row::{NewValue, PolicyField, policy_fields};
 use super::values::{
-    ConflictPolicy, Creator, DefaultLevel, DurabilityName, Mode, Partitioning, StoredRole, routing_name,
+    ConflictPolicy, Creator, DefaultLevel, DurabilityName, Mode, Partitioning, StoredRole,
+    routing_name,
 };
 use crate::namespace::quota::REQUESTS_PER_SECOND_MAX;
 

@@ -59,7 +59,10 @@ async fn await_report(client: &Client, kind: &str, seconds: RangeInclusive<f64>)
     loop {
         match report(client).await {
             Some((found, lag)) if found == kind && seconds.contains(&lag) => return,
-            other => assert!(tokio::time::Instant::now() < until, "{other:?} instead of {kind:?}"),
+            other => assert!(
+                tokio::time::Instant::now() < until,
+                "{other:?} instead of {kind:?}"
+            ),
         }
     }
 }

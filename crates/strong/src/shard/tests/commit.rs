@@ -69,7 +69,10 @@ fn shard_3_requests_wait_for_a_prepared_transaction() {
         Err(Error::NotLeader)
     );
     assert_eq!(other.scan(On::Follower, first(5)), Err(Error::NotLeader));
-    assert_eq!(record(other.ask(On::Follower, get(key, ANY_AGE)).0), Ok(None));
+    assert_eq!(
+        record(other.ask(On::Follower, get(key, ANY_AGE)).0),
+        Ok(None)
+    );
     let transaction = Transaction::of(increment(key, 1));
     let write = other.submit(On::Leader, ShardRequest::Transact { transaction });
     let read = other.submit(On::Leader, get(key, ReadMode::Leader));
@@ -88,7 +91,11 @@ fn shard_3_requests_wait_for_a_prepared_transaction() {
     assert_eq!(read.unwrap().unwrap().value, "6");
     assert!(pair.other.responses.is_empty());
     let retry = pair.transfer();
-    assert!(verdict(pair.home.ask(On::Leader, retry).0).unwrap().replayed);
+    assert!(
+        verdict(pair.home.ask(On::Leader, retry).0)
+            .unwrap()
+            .replayed
+    );
 }
 
 #[test]
@@ -171,7 +178,9 @@ fn programs_on_two_shards_commit_together_and_survive_a_new_leader() {
     deliver(&mut pair.home, &mut pair.other);
     pair.other.restart();
     // The prepared clear locks the whole shard, even keys that it has not seen.
-    let unrelated = pair.other.submit(On::Leader, get("unrelated", ReadMode::Leader));
+    let unrelated = pair
+        .other
+        .submit(On::Leader, get("unrelated", ReadMode::Leader));
     assert!(pair.other.response(unrelated).is_none());
     pair.exchange();
     assert_eq!(

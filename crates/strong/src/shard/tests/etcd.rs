@@ -212,7 +212,9 @@ fn expired_large_lease_refuses_keep_alives_from_its_first_entry() {
     shard.context.is_disk_full = true;
     shard.wait(2000);
     let keep_alive = true;
-    let renewed = shard.ask(On::Leader, ShardRequest::Lease { lease, keep_alive }).0;
+    let renewed = shard
+        .ask(On::Leader, ShardRequest::Lease { lease, keep_alive })
+        .0;
     assert_eq!(renewed, Err(Error::LeaseNotFound { lease }));
     while shard.advance() {}
     assert_eq!(shard.leader.usage(), Usage::default());

@@ -69,7 +69,9 @@ fn leases_2_checkpoint_from_before_a_loss_is_ignored() {
         let (mut shard, lease) = idle_lease();
         let revision = Revision::new(shard.last().get() + gap);
         shard.leader.apply(revision, None).unwrap();
-        shard.call(On::Leader, |one, context, out| one.lead(context, out).unwrap());
+        shard.call(On::Leader, |one, context, out| {
+            one.lead(context, out).unwrap()
+        });
         assert_eq!(shard.remaining_ms(lease), Ok(expected));
     }
 }

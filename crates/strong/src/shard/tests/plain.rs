@@ -77,7 +77,8 @@ fn plain_1_short_path_equals_the_general_evaluation() {
             max_stale_ms: Some(0),
             min_revision: Revision::NONE,
         };
-        let (expected, Barrier::Observed(revision)) = general.ask(On::Leader, get("0", recent)) else {
+        let (expected, Barrier::Observed(revision)) = general.ask(On::Leader, get("0", recent))
+        else {
             panic!("a stale read needs no round");
         };
         let read = short.ask(On::Leader, get("0", ReadMode::Leader));

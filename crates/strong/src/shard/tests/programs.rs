@@ -195,7 +195,10 @@ fn clear_keeps_leases_and_idempotency_records_and_leaves_no_index_rows() {
         Ok(OpResult::Deleted { keys: 0 })
     );
     shard.wait(601_000);
-    assert_eq!(keys(&shard.scan(On::Leader, super::first(9)).unwrap()), ["soon"]);
+    assert_eq!(
+        keys(&shard.scan(On::Leader, super::first(9)).unwrap()),
+        ["soon"]
+    );
     assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
 }
 

@@ -84,7 +84,9 @@ fn get_after_a_lost_put() -> Option<Record> {
     shard.elect();
     let transaction = Transaction::of(put("k", ""));
     assert_eq!(
-        shard.ask(On::Follower, ShardRequest::Transact { transaction }).0,
+        shard
+            .ask(On::Follower, ShardRequest::Transact { transaction })
+            .0,
         Err(Error::NotLeader)
     );
     shard.elect();
@@ -156,7 +158,10 @@ fn pins_1_new_leader_serves_the_same_snapshot_while_it_is_in_use() {
     for _ in 0..2 {
         for _ in 0..3 {
             pass(&mut shard, 40_000);
-            assert_eq!(keys(&page(shard.ask(On::Leader, scan.clone()).0).unwrap()), ["a"]);
+            assert_eq!(
+                keys(&page(shard.ask(On::Leader, scan.clone()).0).unwrap()),
+                ["a"]
+            );
         }
         shard.commit();
         shard.elect();
@@ -190,7 +195,10 @@ fn snapshots_of_scans_do_not_displace_a_held_one_on_any_replica() {
     let scans = Vec::from_iter((0..=crate::model::limits::PINS_MAX).map(|_| pin(&mut shard)));
     for _ in 0..2 {
         shard.ask(On::Leader, held.clone()).0.unwrap();
-        assert_eq!(shard.ask(On::Leader, scans[0].clone()).0, Err(Error::PinLost));
+        assert_eq!(
+            shard.ask(On::Leader, scans[0].clone()).0,
+            Err(Error::PinLost)
+        );
         shard.commit();
         shard.elect();
     }
@@ -214,7 +222,10 @@ fn ended_scans_do_not_displace_a_running_one_on_any_replica() {
     for _ in 0..2 {
         shard.ask(On::Leader, running.clone()).0.unwrap();
         shard.ask(On::Leader, ended[1].clone()).0.unwrap();
-        assert_eq!(shard.ask(On::Leader, ended[0].clone()).0, Err(Error::PinLost));
+        assert_eq!(
+            shard.ask(On::Leader, ended[0].clone()).0,
+            Err(Error::PinLost)
+        );
         shard.commit();
         shard.elect();
     }

@@ -127,7 +127,10 @@ fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
             (record.kind(), &record.value[..]),
             (Kind::PLAIN, &b"ab\0\0"[..])
         );
-        assert_eq!(shard.scan(On::Leader, first(1)).unwrap().items[0].record, record);
+        assert_eq!(
+            shard.scan(On::Leader, first(1)).unwrap().items[0].record,
+            record
+        );
         let (is, value) = (Comparison::Equal, record.value);
         let check = all([]).when(bytes("s"), Check::Value { is, value });
         assert!(shard.transact(check).unwrap().succeeded());
