@@ -67,6 +67,12 @@ fn finding(name: &str, source: &Following, progress: &PositionReply) -> Option<F
             message,
             "Wait for that command.".to_owned(),
         )
+    } else if progress.lag_ms.is_none() {
+        let message = format!(
+            "The {feeder} is replacing the keys of namespace {name}, which holds a mixture of old and new ones."
+        );
+        let action = "Wait for that command before you promote the namespace.".to_owned();
+        ("standby_loading", message, action)
     } else {
         let lag = delay(progress).filter(|&lag| lag > LAG_MAX)?;
         let message = format!(
@@ -149,6 +155,7 @@ mod tests {
         assert_eq!(kind(false, Some(2000), Some(60_000)), "");
         assert_eq!(kind(false, Some(2000), Some(60_001)), "standby_lag");
         assert_eq!(kind(true, Some(2000), None), "standby_loading");
+        assert_eq!(kind(false, Some(2000), None), "standby_loading");
         for is_loading in [false, true] {
             assert_eq!(kind(is_loading, Some(60_001), None), "standby_abandoned");
             assert_eq!(kind(is_loading, None, None), "standby_abandoned");

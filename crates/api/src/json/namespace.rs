@@ -36,6 +36,10 @@ pub struct CreateBody<P = Map<String, Value>> {
     /// over three regions. The default is the region of the node that gets the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
+    /// For a standby: the `tenant` of its source, or an empty string if that has none. By default, the
+    /// namespace inherits no scripts or functions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
 }
 
 /// A namespace.
@@ -48,6 +52,10 @@ pub struct NamespaceReply<P = Policy> {
     /// undrop keeps it. Older servers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
+    /// Selects the Redis scripts and functions of the tokens that are limited to this namespace, together
+    /// with the name. It is absent if the name alone does so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The policy.
     #[schema(value_type = Policy)]
     pub policy: P,

@@ -135,7 +135,8 @@ impl<'a> Namespaces<'a> {
         })
     }
 
-    /// Creates a namespace. `requested_replicas` is the replication factor if the client gave one.
+    /// Creates a namespace. `requested_replicas` is the replication factor if the client gave one. `tenant` is
+    /// that of another namespace, in the form of a [`CreateBody`](ringwood_api::json::CreateBody).
     ///
     /// # Errors
     /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACES_EXHAUSTED`, `UPGRADE_REQUIRED` or
@@ -147,6 +148,7 @@ impl<'a> Namespaces<'a> {
         mut policy: Policy,
         requested_replicas: Option<u8>,
         home: Option<&str>,
+        tenant: Option<&str>,
     ) -> Result<NamespaceReply<Policy>> {
         // A client may have copied the policy of a built-in namespace. An import marks the Redis
         // databases that it creates.
@@ -154,7 +156,10 @@ impl<'a> Namespaces<'a> {
         policy.created_by = policy
             .created_by
             .filter(|&creator| is_database && creator == Creator::Redis);
-        policy.tenant = self.new_tenant();
+        policy.tenant = match tenant {
+            Some(text) => parse_tenant(text)?,
+            None => self.new_tenant(),
+        };
         policy.serves_etcd = false;
         policy.etcd_lift = 0;
         policy.undrops = 0;
@@ -499,6 +504,7 @@ impl<'a> Namespaces<'a> {
         NamespaceReply {
             name: namespace.name().to_owned(),
             uid: Some(self.uid(namespace)),
+            tenant: (namespace.policy().tenant).map(|tenant| format!("{tenant:016x}")),
             policy: Policy {
                 replicas,
                 tenant: None,
@@ -519,6 +525,17 @@ impl<'a> Namespaces<'a> {
     pub(crate) fn uid(self, namespace: &Namespace) -> String {
         format!("{:016x}", self.backend.node.namespace_uid(namespace.id()))
     }
+}
+
+/// Parses the tenant in a request. An empty text stands for a namespace without one.
+fn parse_tenant(text: &str) -> Result<Option<u64>> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    u64::from_str_radix(text, 16).map(Some).map_err(|_| {
+        let detail = "`tenant` must be the tenant of another namespace, or empty; omit it for a new namespace";
+        ServiceError::new(Code::ParameterInvalid, detail).with_parameter("tenant")
+    })
 }
 
 /// Checks a requested replication factor. All namespaces share the same partitions, so it must

@@ -20,7 +20,8 @@ use crate::trash::DroppedNamespaces;
 
 guarded!(Namespaces {
     NamespaceCreate: fn create(
-        name: String, policy: Policy, requested_replicas: Option<u8>, home: Option<&str>
+        name: String, policy: Policy, requested_replicas: Option<u8>, home: Option<&str>,
+        tenant: Option<&str>
     ) -> NamespaceReply<Policy>,
         Target::namespace(&name);
     NamespaceSplit: fn split(name: &str, below: Option<u32>) -> SplitReply, Target::namespace(name);

@@ -76,10 +76,7 @@ pub(super) fn run(
         orphans: (BTreeSet::new(), Instant::now()),
     };
     scheduler.list(scheduler.shared.options.replace)?;
-    monitor.info(
-        "tokens, the Redis scripts and functions of tokens with a scope, keys with a lease, and the \
-         settings of the cluster are not copied",
-    );
+    monitor.info("tokens, keys with a lease, and the settings of the cluster are not copied");
     let (jobs, done) = start_workers();
     scheduler.run(&jobs, &done)
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::error::Code;
-use ringwood_api::json::{NamespaceRole, Policy};
+use ringwood_api::json::{NamespaceReply, NamespaceRole, Policy};
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::outcome::{Outcome, Restated, UsageError};
 use ringwood_cli_core::ui::output::{self, Format};
@@ -187,10 +187,10 @@ impl Follower {
                 "this mirror begins when that copy is complete",
             ));
         }
-        let mut source = described.policy;
-        if !shared.options.is_single_copy && policy::keep_changes(&from, &source, retry)? {
+        let mut source = described;
+        if !shared.options.is_single_copy && policy::keep_changes(&from, &source.policy, retry)? {
             monitor.warn("the source lacked --keep-changes, which is now 1d");
-            source = describe().context("cannot use the source")?.policy;
+            source = describe().context("cannot use the source")?;
         }
         prepare_standby(&to, &source, &monitor, shared.format)?;
 
@@ -215,7 +215,7 @@ impl Follower {
         self.has_started = true;
         self.settings_due = Instant::now();
         self.listed = Some(Listed {
-            source: Some(source),
+            source: Some(source.policy),
             standby: Some(link.destination.policy.clone()),
             at: self.settings_due,
         });
@@ -272,18 +272,31 @@ impl Follower {
 
 /// Creates a missing standby. It also replaces a namespace that has never been used, such as a built-in
 /// one, if that has another mode or another fixed setting.
-fn prepare_standby(to: &Client, source: &Policy, monitor: &Monitor, format: Format) -> Result<()> {
+fn prepare_standby(
+    to: &Client,
+    source: &NamespaceReply,
+    monitor: &Monitor,
+    format: Format,
+) -> Result<()> {
     let (name, retry) = (to.namespace(), &monitor.retry);
+    let tenant = Some(source.tenant.as_deref().unwrap_or_default());
+    let create = || policy::create_like(to, &source.policy, tenant, retry);
     let found = match retry.run(|| to.admin().namespace(name).wait()) {
         Err(error) if error.is(Code::NamespaceNotFound) => {
-            policy::create_like(to, source, retry)?;
+            create()?;
             monitor.info("created the standby with the policy of the source");
             return Ok(());
         }
         found => found.context("cannot use the destination")?,
     };
     let is_untouched = found.term == 0 && found.role == NamespaceRole::Primary;
-    if !is_untouched || !policy::differ_for_good(source, &found.policy) {
+    if !is_untouched || !policy::differ_for_good(&source.policy, &found.policy) {
+        if found.tenant != source.tenant {
+            monitor.warn(
+                "`mirror --all` has not created the standby, so its tokens with a scope do not get the Redis \
+                 scripts and functions of the source; load them after a promotion",
+            );
+        }
         return Ok(());
     }
     // A key with a lease, such as a lock, also shows that the namespace is in use.
@@ -295,9 +308,9 @@ fn prepare_standby(to: &Client, source: &Policy, monitor: &Monitor, format: Form
         // A key that arrives meanwhile is in the trash.
         let dropped = retry.run(|| to.admin().drop_namespace(name).wait());
         dropped.context("cannot replace the empty destination, which has another policy")?;
-        policy::create_like(to, source, retry)?;
-    } else if source.mode != found.policy.mode {
-        change_mode_of_empty(to, &source.mode, format)?;
+        create()?;
+    } else if source.policy.mode != found.policy.mode {
+        change_mode_of_empty(to, &source.policy.mode, format)?;
     } else {
         return Ok(());
     }

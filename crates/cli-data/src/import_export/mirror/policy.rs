@@ -50,15 +50,21 @@ const SETTABLE: [&str; 5] = [
     "split_bytes",
 ];
 
-/// Creates the client's namespace with the policy of a `source`, unless it exists.
-pub(super) fn create_like(to: &Client, source: &Policy, retry: &Retry) -> Result<()> {
+/// Creates the client's namespace with the policy of a `source`, unless it exists. With the source's `tenant`,
+/// it gets the copies of the source's Redis functions.
+pub(super) fn create_like(
+    to: &Client,
+    source: &Policy,
+    tenant: Option<&str>,
+    retry: &Retry,
+) -> Result<()> {
     let name = to.namespace();
     let mut fields = json!(source);
     // Each cluster has its own replication factor.
     fields
         .as_object_mut()
         .and_then(|fields| fields.remove("replicas"));
-    let body = json!({ "name": name, "policy": fields });
+    let body = json!({ "name": name, "policy": fields, "tenant": tenant });
     match retry.run(|| to.admin().create_namespace(&body).wait()) {
         Err(error) if !error.is(Code::NamespaceExists) => {
             Err(error).with_context(|| format!("cannot create the destination {name}"))

@@ -80,7 +80,7 @@ fn create_if_missing(
     if !options.is_single_copy {
         (source.peek_feed(None)).context("cannot read the changes of the source")?;
     }
-    create_like(to, &source.policy, retry)?;
+    create_like(to, &source.policy, None, retry)?;
     monitor.info(&format!(
         "created {} with the policy of the source",
         to.namespace()

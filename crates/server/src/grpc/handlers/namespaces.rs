@@ -20,7 +20,7 @@ pub(in crate::grpc) async fn create(
     let (context, namespaces) = (call.context(), call.app.service.namespaces());
     let home = non_empty(request.home.as_str());
     let policy = policy::decode(given)?;
-    let created = namespaces.create(&context, request.name, policy, replicas, home);
+    let created = namespaces.create(&context, request.name, policy, replicas, home, None);
     let namespace = Some(describe(created.await?));
     Ok(pb::CreateNamespaceResponse { namespace })
 }

@@ -100,7 +100,12 @@ async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
 async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let received = call.read_json().await?;
-    let CreateBody::<Policy> { name, policy, home } = parse(&received.bytes)?;
+    let CreateBody::<Policy> {
+        name,
+        policy,
+        home,
+        tenant,
+    } = parse(&received.bytes)?;
     let requested = parse::<CreateBody<RequestedReplicas>>(&received.bytes)?.policy;
     let namespaces = call.app.service.namespaces();
     let created = namespaces
@@ -110,6 +115,7 @@ async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
             policy,
             requested.replicas,
             home.as_deref(),
+            tenant.as_deref(),
         )
         .await?;
     let location = format!("/v1/namespaces/{}", created.name);

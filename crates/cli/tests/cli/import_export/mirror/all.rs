@@ -1,5 +1,7 @@
 //! `mirror --all`: a standby of a whole cluster.
 
+use std::fs;
+
 use ringwood_testkit::ports::free_address;
 
 use super::{Running, ask, contents, keys, mirror, promote, wait_for_keys};
@@ -127,4 +129,52 @@ fn all_needs_another_cluster_and_no_names() {
     mirror("--all").assert_exit(2, "--to-url");
     mirror(&format!("--all --to-url {}", node.url)).assert_exit(2, "the same cluster");
     mirror(&format!("a b --all --to-url {}", node.url)).assert_exit(2, "cannot be used with");
+}
+
+#[test]
+#[ignore = "slow"]
+fn tokens_with_a_scope_get_the_functions_of_the_source() {
+    const ADMIN: &str = "0123456789abcdef0123456789abcdef";
+    let directory = tempfile::tempdir().unwrap();
+    let admin = directory.path().join("admin");
+    fs::write(&admin, ADMIN).unwrap();
+    let secured = format!("--token-file={}", admin.display());
+    let [(source, from), (standby, to)] = ["source", "standby"].map(|name| {
+        let redis = free_address().unwrap().to_string();
+        let flags = ["--resp-listen", &redis, &secured];
+        (
+            Server::start_with(&directory.path().join(name), &flags),
+            redis,
+        )
+    });
+    let log_in = |node: &Server, name: &str| {
+        let token = must(
+            node,
+            &format!("{secured} token create {name} --role writer -n {name}"),
+        );
+        format!("AUTH {}\r\nSELECT {name}", token.out.trim())
+    };
+    // The first namespace precedes all functions, so only the second one has a tenant.
+    for name in ["early", "late"] {
+        must(
+            &source,
+            &format!("{secured} namespace create {name} --mode strong"),
+        );
+        let code = format!(
+            r"#!lua name=lib\nredis.register_function('f', function() return '{name}' end)"
+        );
+        let load = format!("{}\r\nFUNCTION LOAD \"{code}\"", log_in(&source, name));
+        assert_eq!(redis_reply(&from, &load), "+OK +OK lib");
+    }
+
+    let destination = format!(
+        "--to-url {} --to-token-file {}",
+        standby.url,
+        admin.display()
+    );
+    must(&source, &format!("{secured} mirror --all {destination}"));
+    for name in ["early", "late"] {
+        let call = format!("{}\r\nFCALL f 0", log_in(&standby, name));
+        assert_eq!(redis_reply(&to, &call), format!("+OK +OK {name}"));
+    }
 }
