@@ -426,6 +426,7 @@ export type NamespaceReply = {
   progress?: PositionReply | null;
   role?: NamespaceRole;
   shards?: number | null;
+  tenant?: string | null;
   term?: number;
   uid?: string | null;
 };
