@@ -210,7 +210,7 @@ fn write_as_import(url: &str, address: SocketAddr, line: &str) -> Result<()> {
     let uid = current["uid"].as_str().context("the role has no uid")?;
     let term = format!("ringwood.term {uid}.{}", current["term"]);
     let words = |line: &str| Vec::from_iter(line.split(' ').map(str::to_owned));
-    must(&mut connect(address)?, &[words(&term), words(line)])
+    must(&mut connect(address)?, &[words(&term), words(line)]).map(drop)
 }
 
 /// Changes Ringwood behind the import, breaks the link, and ends the import once it has noticed.
