@@ -20,6 +20,7 @@ from encryption import key_file, use_encryption
 from launcher import PATIENCE, Node, node
 from metrics import check_metrics
 from replies import expect, expect_problem
+from standbys import use_standbys
 from strong import use_strong
 from undo import use_undo
 
@@ -29,6 +30,8 @@ def main(binary: Path) -> None:
         contract = Contract(httpx.get(f"{standalone.url}/openapi.json", trust_env=False).json())
         with connect(standalone, contract) as client:
             use_any_node(client)
+            # A backup job would block the change of mode.
+            use_standbys(client)
             use_backups(client)
             use_strong(client, contract)
             use_undo(client)
@@ -43,6 +46,7 @@ def main(binary: Path) -> None:
             admin.use_cluster_changes(client)
             use_strong(client, contract)
             use_undo(client)
+            use_standbys(client)
             too_many = get_get_v_1_kv_key.sync("batch", client=client, r=3)
             expect_problem("INSUFFICIENT_REPLICAS", too_many)
             check_metrics(

@@ -22,6 +22,8 @@ from ringwood_client.api.default import (
     lock_acquire_post_v_1_namespaces_ns_locks_key,
     lock_release_delete_v_1_namespaces_ns_locks_key,
     namespace_create_post_v_1_namespaces,
+    patch_apply_post_v_1_namespaces_ns_patches_key,
+    patch_get_get_v_1_namespaces_ns_patches_key,
     raw_get_get_v_1_namespaces_ns_raw_key,
     raw_put_put_v_1_namespaces_ns_raw_key,
     scan_get_v_1_namespaces_ns_kv,
@@ -45,6 +47,7 @@ def use_strong(client: Client, contract: Contract) -> None:
     watch(client, contract, expect(str, page.watch_cursor))
     lock(client)
     collection(client)
+    copy_by_patch(client)
     shards = cluster_shards_get_v_1_cluster_shards.sync(client=client)
     assert len(expect(models.ShardsReply, shards).shards) == 1
     import_from_etcd(client)
@@ -82,6 +85,16 @@ def collection(client: Client) -> None:
     edit = collection_edit_post_v_1_namespaces_ns_collections_key.sync
     append = models.ElementEditBody(models.CollectionType.LIST, new=models.Element("Yg=="))
     expect(models.WriteReply, edit(NS, "list", client=client, body=append))
+
+
+def copy_by_patch(client: Client) -> None:
+    read = patch_get_get_v_1_namespaces_ns_patches_key.sync(NS, "list", client=client)
+    body = models.PatchBody(expect(models.PatchReply, read).patch)
+    apply = patch_apply_post_v_1_namespaces_ns_patches_key.sync
+    expect(models.WriteReply, apply(NS, "copy", client=client, body=body, idempotency_key="copy"))
+    get = partial(collection_get_get_v_1_namespaces_ns_collections_key.sync, NS, client=client)
+    original, copy = (expect(models.CollectionReply, get(key)) for key in ("list", "copy"))
+    assert copy.elements == original.elements
 
 
 def transaction(client: Client, revision: str, range_token: str) -> None:
