@@ -42,7 +42,10 @@ def check_monitoring(nodes: list[Container], ca: Path, folder: Path) -> None:
         prepare(nodes[0])
         cause_redis_error(nodes[0], ca)
         nodes[0].ringwood("cluster", "maintenance", "n2", "--for=10m", "--force")
-        count = expect_data(nodes[0], dashboard_queries() | alert_selectors())
+        mirror = nodes[0].command("ringwood", "mirror", "app", "standby", "--follow")
+        with server(folder / "mirror.log", *mirror):
+            count = expect_data(nodes[0], dashboard_queries() | alert_selectors())
+        nodes[0].ringwood("namespace", "drop", "standby", "--purge", "--yes")
         nodes[0].ringwood("cluster", "maintenance", "n2", "--end")
         expect_no_alert()
         nodes[2].stop()

@@ -39,12 +39,6 @@ pub(super) struct Options<'a> {
     pub(super) reconnects: bool,
 }
 
-/// Puts each of the first `keys` once. Fails if a put fails.
-pub(crate) fn fill(cluster: &Cluster, connections: usize, keys: u64) -> Result<()> {
-    let requests = Requests::sequential(Operation::Put, keys);
-    run(cluster, connections, requests, Pace::Count(keys))?.check()
-}
-
 /// Sends requests over `connections` that are spread over the cluster, and awaits all responses.
 pub(crate) fn run(
     cluster: &Cluster,
