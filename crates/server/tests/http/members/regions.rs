@@ -136,12 +136,18 @@ async fn region_is_not_removed_while_a_running_node_holds_an_intent() {
     let n5 = start_in("us", "n5", Some(&n1)).await;
     n5.until(|now| is_settled(now) && now["nodes"]["healthy"] == 5)
         .await;
+    // A node refuses intents until it has a floor, and a new cluster's first floor needs every node.
+    let until = Instant::now() + PATIENCE;
+    while !n5.node.intents().is_enabled() {
+        assert!(Instant::now() < until, "n5 has no intent floor");
+        sleep(Duration::from_millis(100)).await;
+    }
 
     drop((n3, n4));
     n1.until(|now| now["nodes"]["healthy"] == 3).await;
     let mut us = Client::connect(n5.address).await;
     let path = "/v1/namespaces/carts/raw/ada?sloppy=true&w=1";
-    // A node that has just joined refuses intents at first.
+    // n5 may learn of the failures later than n1.
     until_success(async || us.put(path, b"milk").await).await;
     let refused = n1.change("regions/us/remove", json!({})).await;
     assert_eq!(refused.status, 409, "{}", refused.json());
