@@ -69,9 +69,11 @@ fn finding(name: &str, source: &Following, progress: &PositionReply) -> Option<F
         )
     } else if progress.lag_ms.is_none() {
         let message = format!(
-            "The {feeder} is replacing the keys of namespace {name}, which holds a mixture of old and new ones."
+            "The {feeder} into namespace {name} has reported no lag yet, so the namespace may lack keys or hold old ones."
         );
-        let action = "Wait for that command before you promote the namespace.".to_owned();
+        let action =
+            "If that command is running, wait for it. If a promotion was interrupted, repeat it."
+                .to_owned();
         ("standby_loading", message, action)
     } else {
         let lag = delay(progress).filter(|&lag| lag > LAG_MAX)?;

@@ -7,7 +7,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `single` | The command for one namespace |
-//! | `all`, `follower` | `--all`, and each of its namespaces |
+//! | `all`, `follower`, `tenants` | `--all`, each of its namespaces, and their Redis functions |
 //! | `link` | [`Link`], the mirror of one namespace. The modules down to `end` have its methods. |
 //! | `start` | Decides between resuming and a new copy, and takes the term |
 //! | `follow` | Applies the pages of the change feed |
@@ -32,7 +32,7 @@
 //! - `mirror-3`: a position applies only to the two namespaces whose uids it has.
 //! - `mirror-4`: only the mirror that has started last feeds a namespace, or a prefix of it.
 //! - `mirror-5`: the source does not follow the destination, directly or through other namespaces.
-//! - `mirror-6`: a mirror takes back a promoted destination only at its start, and only with `--replace`.
+//! - `mirror-6`: a mirror takes back a destination only with `--replace`, and only if it was promoted before the command began.
 //! - `mirror-7`: if a write has an unknown outcome, its key is written again after that write has been fenced.
 
 mod all;
@@ -55,6 +55,7 @@ mod side;
 mod single;
 mod start;
 pub mod switch;
+mod tenants;
 mod write;
 
 use anyhow::Result;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ringwood_api::error::Code;
-use ringwood_api::json::{Feeder, NamespaceReply, NamespaceRole};
+use ringwood_api::json::{Feeder, NamespaceReply, NamespaceRole, TermId};
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::{Outcome, UsageError};
 use ringwood_cli_core::ui::output::Format;
@@ -22,6 +22,7 @@ use super::end::CtrlC;
 use super::follower::{Follower, Listed, Shared};
 use super::link::Options;
 use super::monitor::Monitor;
+use super::tenants::Tenants;
 use crate::import_export::term::refusal;
 
 /// The number of namespaces that are worked on at once. Each holds a page of either side in memory.
@@ -59,6 +60,7 @@ pub(super) fn run(
     monitor: &Monitor,
 ) -> Result<Outcome> {
     let shared = Arc::new(Shared {
+        tenants: Tenants::find(&from, &to, monitor)?,
         from,
         to,
         options,
@@ -151,8 +153,8 @@ impl Scheduler<'_> {
         }
     }
 
-    /// Reads the namespaces of both clusters, and gives each new source a follower, which overwrites its
-    /// destination if it `may_replace`.
+    /// Reads the namespaces of both clusters, and gives each new source a follower, which overwrites the
+    /// listed destination if it `may_replace`.
     fn list(&mut self, may_replace: bool) -> Result<()> {
         self.listed_at = Instant::now();
         self.sources = self
@@ -177,7 +179,12 @@ impl Scheduler<'_> {
         self.idle.retain(|name, _| self.sources.contains_key(name));
         for name in self.sources.keys() {
             if !self.busy.contains_key(name) && !self.idle.contains_key(name) {
-                let follower = Follower::new(name, &self.shared, may_replace);
+                let listed = self.standbys.get(name).filter(|_| may_replace);
+                let replaceable = listed.map(|found| TermId {
+                    uid: found.uid.clone().unwrap_or_default(),
+                    term: found.term,
+                });
+                let follower = Follower::new(name, &self.shared, replaceable);
                 self.idle.insert(name.clone(), follower);
             }
         }

@@ -89,7 +89,8 @@ fn read_prefixes(side: &Side) -> Result<Vec<String>> {
     Ok(serde_json::from_str(&state).unwrap_or_default())
 }
 
-fn is_unavailable(error: &anyhow::Error) -> bool {
+/// Returns whether `error` says that the release or the token gives no access to roles.
+pub(super) fn is_unavailable(error: &anyhow::Error) -> bool {
     let codes = [Code::RouteNotFound, Code::UpgradeRequired, Code::Forbidden];
     codes.into_iter().any(|code| has_code(error, code))
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::error::Code;
-use ringwood_api::json::{NamespaceReply, NamespaceRole, Policy};
+use ringwood_api::json::{NamespaceReply, NamespaceRole, Policy, TermId};
 use ringwood_cli_core::client::{Client, ClientError, ErrorExt};
 use ringwood_cli_core::outcome::{Outcome, Restated, UsageError};
 use ringwood_cli_core::ui::output::{self, Format};
@@ -21,6 +21,7 @@ use super::policy;
 use super::position::THIS_PROCESS;
 use super::side::Side;
 use super::switch::change_mode_of_empty;
+use super::tenants::Tenants;
 use crate::import_export::term::refusal;
 
 /// The pause of a follower that has caught up.
@@ -30,6 +31,8 @@ const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The longest time for which a follower retries a request, because it holds a worker meanwhile.
 const PATIENCE: Duration = Duration::from_secs(10);
+const OTHER_TENANT: &str = "the standby's tokens with a scope do not get the Redis scripts and functions \
+    of the source; if you use any, load them after a promotion";
 
 /// The settings of all followers.
 pub(super) struct Shared {
@@ -38,6 +41,7 @@ pub(super) struct Shared {
     pub(super) options: Options,
     pub(super) format: Format,
     pub(super) give_up_after: Duration,
+    pub(super) tenants: Tenants,
 }
 
 /// The policies of both sides in the latest listing.
@@ -67,8 +71,8 @@ pub(super) struct Follower {
     state: State,
     /// Whether a link has started.
     has_started: bool,
-    /// Whether `--replace` applies until then.
-    may_replace: bool,
+    /// The term of the destination that `--replace` may overwrite until then.
+    replaceable: Option<TermId>,
     listed: Option<Listed>,
     /// A listing from before this time does not cause a change of the policy.
     settings_due: Instant,
@@ -77,14 +81,14 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(name: &str, shared: &Arc<Shared>, may_replace: bool) -> Self {
+    pub(super) fn new(name: &str, shared: &Arc<Shared>, replaceable: Option<TermId>) -> Self {
         Self {
             name: name.to_owned(),
             shared: Arc::clone(shared),
             link: None,
             state: State::Copying,
             has_started: false,
-            may_replace,
+            replaceable,
             listed: None,
             settings_due: Instant::now(),
             due: Instant::now(),
@@ -192,11 +196,12 @@ impl Follower {
             monitor.warn("the source lacked --keep-changes, which is now 1d");
             source = describe().context("cannot use the source")?;
         }
-        prepare_standby(&to, &source, &monitor, shared.format)?;
+        prepare_standby(&to, &source, &monitor, &shared)?;
 
         let options = Options {
             // INVARIANT mirror-6: a later attempt must not take back a promoted namespace.
-            replace: self.may_replace && !self.has_started,
+            replace: self.replaceable.is_some() && !self.has_started,
+            first_term: self.replaceable.clone(),
             is_restart: self.has_started,
             ..shared.options.clone()
         };
@@ -276,11 +281,16 @@ fn prepare_standby(
     to: &Client,
     source: &NamespaceReply,
     monitor: &Monitor,
-    format: Format,
+    shared: &Shared,
 ) -> Result<()> {
     let (name, retry) = (to.namespace(), &monitor.retry);
-    let tenant = Some(source.tenant.as_deref().unwrap_or_default());
-    let create = || policy::create_like(to, &source.policy, tenant, retry);
+    let create = || {
+        let tenant = shared.tenants.of_standby(source);
+        if tenant.is_none() {
+            monitor.warn(OTHER_TENANT);
+        }
+        policy::create_like(to, &source.policy, tenant, retry)
+    };
     let found = match retry.run(|| to.admin().namespace(name).wait()) {
         Err(error) if error.is(Code::NamespaceNotFound) => {
             create()?;
@@ -292,10 +302,7 @@ fn prepare_standby(
     let is_untouched = found.term == 0 && found.role == NamespaceRole::Primary;
     if !is_untouched || !policy::differ_for_good(&source.policy, &found.policy) {
         if found.tenant != source.tenant {
-            monitor.warn(
-                "`mirror --all` has not created the standby, so its tokens with a scope do not get the Redis \
-                 scripts and functions of the source; load them after a promotion",
-            );
+            monitor.warn(OTHER_TENANT);
         }
         return Ok(());
     }
@@ -310,7 +317,7 @@ fn prepare_standby(
         dropped.context("cannot replace the empty destination, which has another policy")?;
         create()?;
     } else if source.policy.mode != found.policy.mode {
-        change_mode_of_empty(to, &source.policy.mode, format)?;
+        change_mode_of_empty(to, &source.policy.mode, shared.format)?;
     } else {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ringwood_api::error::Code;
-use ringwood_api::json::{Feeder, PositionBody};
+use ringwood_api::json::{Feeder, PositionBody, TermId};
 use ringwood_cli_core::client::{Client, ClientError};
 use ringwood_cli_core::outcome::UsageError;
 
@@ -33,6 +33,8 @@ pub(crate) struct Options {
     pub(crate) newest_sibling: bool,
     /// Whether the link may overwrite a destination that does not follow the source.
     pub(crate) replace: bool,
+    /// The destination's term when the user gave the command. `replace` spares a primary of any other term.
+    pub(crate) first_term: Option<TermId>,
     /// Whether this process has fed the destination before. It then leaves a primary alone, even with
     /// `replace`, because the user gave the command before that promotion (`mirror-6`).
     pub(crate) is_restart: bool,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ringwood_api::error::Code;
+use ringwood_api::json::RoleReply;
 use ringwood_cli_core::client::Client;
 use ringwood_cli_core::outcome::Outcome;
 
@@ -30,7 +31,7 @@ pub(super) fn run(
     mut options: Options,
     monitor: &Arc<Monitor>,
 ) -> Result<Outcome> {
-    create_if_missing(from, to, &options, monitor)?;
+    options.first_term = Some(create_if_missing(from, to, &options, monitor)?.current);
     let mut ctrl_c = CtrlC::default();
     loop {
         let mut link = Link::open(from, to, options.clone(), monitor)?;
@@ -63,17 +64,18 @@ pub(super) fn run(
     }
 }
 
-/// Creates a destination that does not exist, with the mode and the policy of the source.
+/// Creates a destination that does not exist, with the mode and the policy of the source. Returns the
+/// destination's role.
 fn create_if_missing(
     from: &Client,
     to: &Client,
     options: &Options,
     monitor: &Monitor,
-) -> Result<()> {
+) -> Result<RoleReply> {
     let retry = &monitor.retry;
     match read_role(to, retry) {
         Err(error) if has_code(&error, Code::NamespaceNotFound) => {}
-        found => return found.map(drop).context("cannot use the destination"),
+        found => return found.context("cannot use the destination"),
     }
     let source =
         Side::open(from, &options.prefix, Arc::clone(retry)).context("cannot use the source")?;
@@ -85,7 +87,7 @@ fn create_if_missing(
         "created {} with the policy of the source",
         to.namespace()
     ));
-    Ok(())
+    read_role(to, retry).context("cannot use the destination")
 }
 
 /// Waits while a promotion or a change of mode feeds the destination. Returns whether one did.

@@ -39,6 +39,13 @@ impl Link {
     /// promoted, or if the link would close a cycle.
     pub(crate) fn start(&mut self) -> Result<()> {
         let seen = read_role(&self.destination.client, &self.destination.retry)?;
+        // INVARIANT mirror-6: the destination may have been promoted while this command waited for its source.
+        let first_term = self.options.first_term.as_ref();
+        if seen.role == NamespaceRole::Primary
+            && first_term.is_some_and(|first| *first != seen.current)
+        {
+            self.options.replace = false;
+        }
         if self.is_whole() && matches!(seen.role, NamespaceRole::Standby(_)) {
             // A standby that is loading serves only the requests that name its term.
             self.destination.client = self.destination.client.with_term(&seen.current)?;

@@ -136,7 +136,7 @@ fn standby_of_a_lost_source_needs_force() {
     unconfirmed.assert_exit(2, "may lack the writes of the last");
     unconfirmed.assert_stderr("may still accept writes");
     assert_eq!(describe(&b, "orders")["term"], term);
-    must(&b, "namespace promote orders --force --yes").assert_stderr("--replace");
+    must(&b, "namespace promote orders --force --yes").assert_stderr("--replace --to-url OLD_URL");
     must(&b, "-n orders put k w");
 }
 

@@ -289,20 +289,24 @@ impl Standby {
 
     /// Returns the command with which the source follows the new primary, if the source is Ringwood.
     fn reverse_command(&self) -> Option<String> {
-        let old = self.following.namespace.as_ref()?;
-        let (old_urls, replace) = match &self.source {
-            Some(source) => (source.bases(), ""),
-            None => (&self.following.urls[..], " --replace"),
+        let old = self.following.namespace.as_deref()?;
+        let (old, old_urls, replace) = match &self.source {
+            Some(source) => (source.namespace(), source.bases().join(","), ""),
+            // Any writer can name a source. Nothing has verified this one, so the operator fills it in.
+            None => {
+                let is_same = old == self.client.namespace();
+                let old = if is_same { old } else { "OLD_NAME" };
+                (old, "OLD_URL".to_owned(), " --replace")
+            }
         };
         let [token, to_token] = match self.client.options().token {
             Some(_) => [" --token-file FILE", " --to-token-file FILE"],
             None => ["", ""],
         };
         Some(format!(
-            "ringwood --url {}{token} mirror {} {old} --follow{replace} --to-url {}{to_token}",
+            "ringwood --url {}{token} mirror {} {old} --follow{replace} --to-url {old_urls}{to_token}",
             self.client.bases().join(","),
             self.client.namespace(),
-            old_urls.join(",")
         ))
     }
 }

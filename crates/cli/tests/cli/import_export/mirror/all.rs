@@ -1,8 +1,11 @@
 //! `mirror --all`: a standby of a whole cluster.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 
+use ringwood_testkit::http;
 use ringwood_testkit::ports::free_address;
+use serde_json::json;
 
 use super::{Running, ask, contents, keys, mirror, promote, wait_for_keys};
 use crate::support::{Server, must, run, wait_for};
@@ -120,6 +123,54 @@ fn mirror_6_replace_spares_a_promoted_standby_whose_source_is_created_again() {
     create("second");
     running.finish().assert_exit(6, "orders has been promoted");
     assert_eq!(keys(&standby, "orders"), "own\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn mirror_6_replace_spares_a_standby_that_is_promoted_before_its_source_can_be_read() {
+    let ((directory, source), (_other, standby)) = (Server::temporary(), Server::temporary());
+    must(&source, "namespace create orders --mode strong");
+    let words = format!("orders orders --to-url {}", standby.url);
+    drop(Running::follow(&source, directory.path(), &words));
+    // A source that is loading cannot be read.
+    let current = ask(&source, "orders/role")["current"].take();
+    let role = json!({ "state": "standby", "feeder": "mirror", "urls": [], "is_loading": true });
+    let body = json!({ "expected": current, "role": role }).to_string();
+    http::call("PUT", &source.url, "/v1/namespaces/orders/role", &body).unwrap();
+
+    must(&source, "put a 1");
+    let words = format!("--all --replace --to-url {}", standby.url);
+    let mut running = Running::start(&source, directory.path(), &words);
+    wait_for_keys(&standby, "default", "a\n");
+    promote(&standby, "orders");
+    must(&standby, "-n orders put own x");
+    promote(&source, "orders");
+    let mut errors = BufReader::new(running.child().stderr.as_mut().unwrap()).lines();
+    assert!(errors.any(|line| line.unwrap().contains("orders has been promoted")));
+    assert_eq!(keys(&standby, "orders"), "own\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn new_standby_does_not_inherit_the_functions_of_its_cluster() {
+    let (directory, source) = Server::temporary();
+    let redis = free_address().unwrap().to_string();
+    let standby = Server::start_with(
+        &directory.path().join("standby"),
+        &["--resp-listen", &redis],
+    );
+    let code = r"#!lua name=lib\nredis.register_function('f', function() return 1 end)";
+    assert_eq!(
+        redis_reply(&redis, &format!("FUNCTION LOAD \"{code}\"")),
+        "lib"
+    );
+    must(&source, "namespace create app --mode strong");
+    assert!(ask(&source, "app")["tenant"].is_null());
+
+    let words = format!("--all --to-url {}", standby.url);
+    let ran = run(&mut mirror(&source, directory.path(), &words)).assert_ok();
+    ran.assert_stderr("app: the standby's tokens with a scope do not get");
+    assert!(ask(&standby, "app")["tenant"].is_string());
 }
 
 #[test]
