@@ -13,8 +13,7 @@ use crate::client::Client;
 use crate::http::Connection;
 use crate::valkey;
 
-const NODES: usize = 3;
-/// How long they may take until they are one.
+/// How long the nodes may take to form a cluster.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What is measured.
@@ -43,12 +42,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes and waits until all have data that one was given. All of it lies in `directory`.
-    pub(crate) fn start(program: Program, binary: &Path, directory: &Path) -> Result<Self> {
-        Self::start_with(program, binary, directory, NODES, &[])
-    }
-
-    /// The same for so many nodes, each with these flags.
+    /// Starts nodes with these flags, and waits until all have data that one was given. All of it lies in `directory`.
     pub(crate) fn start_with(
         program: Program,
         binary: &Path,

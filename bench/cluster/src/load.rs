@@ -9,16 +9,6 @@ pub(crate) fn name(key: u64) -> String {
     format!("key-{key:08}")
 }
 
-/// 1 KiB, half of which compresses.
-pub(crate) fn value(mut seed: u64) -> Vec<u8> {
-    let mut value = vec![b'.'; 1024];
-    for word in value.chunks_exact_mut(16) {
-        seed = next(seed);
-        word[..8].copy_from_slice(&seed.to_le_bytes());
-    }
-    value
-}
-
 /// A number that shows nothing of the last one (SplitMix64).
 pub(crate) fn next(seed: u64) -> u64 {
     let x = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
